@@ -3,6 +3,7 @@
 #![allow(unsafe_code, reason = "an allocator that counts is one")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_machine::{Command, KvOp, KvPut, KvTxn, Machine};
@@ -33,11 +34,13 @@ const VERSIONS: u64 = 50_000;
 
 #[test]
 fn a_version_takes_about_what_is_said() {
-    for (name, keys, value_bytes) in [
-        ("each of its own key", VERSIONS, 0),
-        ("of a few keys", 100, 0),
-        ("with values", 1_000, 256),
-        ("with large values", 1_000, 4_096),
+    for (name, keys, key_bytes, value_bytes) in [
+        ("each of its own key", VERSIONS, 22, 0),
+        ("each of its own long key", VERSIONS, 1_024, 1),
+        ("of a few keys", 100, 22, 0),
+        ("of a few long keys", 100, 1_024, 1),
+        ("with values", 1_000, 22, 256),
+        ("with large values", 1_000, 22, 4_096),
     ] {
         let mut machine = Machine::genesis();
         let mut next = 0;
@@ -54,7 +57,7 @@ fn a_version_takes_about_what_is_said() {
             // Keys come in no order, as clients' do.
             let key = version.wrapping_mul(7_919) % keys;
             let put = KvPut {
-                key: format!("/some/where/{key:010}").into(),
+                key: format!("{key:0key_bytes$}").into(),
                 value: vec![b'v'; value_bytes].into(),
                 ..KvPut::default()
             };
@@ -63,13 +66,23 @@ fn a_version_takes_about_what_is_said() {
                 ..KvTxn::default()
             }));
         }
-        let taken = TAKEN.load(Ordering::Relaxed) - before;
-        let said = machine.image().kv_bytes();
-        // An allocator rounds up what is asked for, so what is said is a little more.
-        let percent = said * 100 / taken;
-        assert!(
-            (95..=140).contains(&percent),
-            "{name}: {said} bytes are said, {taken} taken ({percent} %)"
-        );
+        check(name, &machine, before);
+
+        let before = TAKEN.load(Ordering::Relaxed);
+        let records = machine.image().snapshot_records().map(Ok::<_, Infallible>);
+        let restored = Machine::restore_own(records).expect("its own snapshot");
+        check(&format!("{name}, restored"), &restored, before);
     }
+}
+
+/// What was taken since `before` is what the machine says of its keys.
+fn check(name: &str, machine: &Machine, before: u64) {
+    let taken = TAKEN.load(Ordering::Relaxed) - before;
+    let said = machine.image().kv_bytes();
+    // An allocator rounds up what is asked for, so what is said is a little more.
+    let percent = said * 100 / taken;
+    assert!(
+        (95..=140).contains(&percent),
+        "{name}: {said} bytes are said, {taken} taken ({percent} %)"
+    );
 }

@@ -21,6 +21,11 @@ pub(crate) trait Shelf: Clone + Default {
     /// Puts a row, which is made from what stands there, under a key.
     fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put;
 
+    /// The memory of a key that is here in one piece, for whoever would share it.
+    fn kept_key(&self, _key: &[u8]) -> Option<&Bytes> {
+        None
+    }
+
     /// Takes a row away, and gives it.
     fn take(&mut self, key: &[u8]) -> Option<Arc<Row>>;
 
@@ -95,14 +100,22 @@ impl Shelf for Whole {
     }
 
     fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put {
-        let (key, after) = match self.get_key_value(&key) {
-            Some((kept, before)) => (kept.clone(), row(Some(&**before))),
-            // A copy: it may outlive by far the entry that it came with.
-            None => (Bytes::copy_from_slice(&key), row(None)),
-        };
-        let after = Arc::new(after);
+        if let Some((kept, stands)) = self.get_key_value_mut(&key) {
+            let after = Arc::new(row(Some(stands)));
+            let before = Some(std::mem::replace(stands, Arc::clone(&after)));
+            return Put {
+                key: kept.clone(),
+                before,
+                after,
+            };
+        }
+        let after = Arc::new(row(None));
         let before = self.insert(key.clone(), Arc::clone(&after));
         Put { key, before, after }
+    }
+
+    fn kept_key(&self, key: &[u8]) -> Option<&Bytes> {
+        self.get_key_value(key).map(|(kept, _)| kept)
     }
 
     fn take(&mut self, key: &[u8]) -> Option<Arc<Row>> {

@@ -382,9 +382,13 @@ impl<S: Shelf> Space<S> {
         Ok(())
     }
 
-    /// The change, its rows shared with the state and with the change before, as they were when it was made.
+    /// The change, its key and rows shared with the state and with the change before, as they were when it was made. The quota counts on that.
     fn shared(&mut self, mut change: Change) -> Change {
-        if let (Some(before), Some(latest)) = (&mut change.before, self.latest.get(&change.key))
+        let (known, latest) = self.latest.get_key_value(&change.key).unzip();
+        if let Some(key) = known.or_else(|| self.rows.kept_key(&change.key)) {
+            change.key = key.clone();
+        }
+        if let (Some(before), Some(latest)) = (&mut change.before, latest)
             && before == latest
         {
             *before = Arc::clone(latest);
