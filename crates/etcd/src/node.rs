@@ -121,7 +121,7 @@ impl Node for Replica {
     }
 
     fn read_stale(&self) -> Result<Image, Unavailable> {
-        Ok(Replica::read_stale(self)?.image)
+        self.stale_image()
     }
 
     fn auth_is_on(&self) -> bool {

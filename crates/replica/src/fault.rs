@@ -82,6 +82,11 @@ impl Faults {
         });
     }
 
+    /// Whether there is one.
+    pub(crate) fn is_raised(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
     /// Tells of the first fault.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Arc<Fault>>> {
         self.0.subscribe()

@@ -159,7 +159,7 @@ impl Replica {
     }
 
     pub(crate) fn group(&self) -> Result<&Arc<Group>, Unavailable> {
-        if self.inner.faults.subscribe().borrow().is_some() {
+        if self.inner.faults.is_raised() {
             return Err(Unavailable::Stopped);
         }
         let not_yet = || Unavailable::not_leader(&self.inner.leadership.borrow());
@@ -303,11 +303,18 @@ impl Replica {
     /// # Errors
     /// [`Unavailable`] when it has none: it is not part of a group yet, or has stopped.
     pub fn read_stale(&self) -> Result<Stale, Unavailable> {
-        let group = self.group()?;
         Ok(Stale {
-            image: group.published.image(),
+            image: self.stale_image()?,
             leader_contact: self.leader_contact(),
         })
+    }
+
+    /// The same for whoever does not ask how old it is, which takes longer to find out.
+    ///
+    /// # Errors
+    /// As [`Self::read_stale`].
+    pub fn stale_image(&self) -> Result<Image, Unavailable> {
+        Ok(self.group()?.published.image())
     }
 
     /// The time of now as the planner takes it: log time, which stands still while nothing is written, goes on with the clock.

@@ -28,7 +28,8 @@ use crate::{digest, snapshot};
 /// See the module. A clone costs the same whatever the size.
 #[derive(Debug, Clone)]
 pub struct Image {
-    state: State,
+    /// Behind a pointer: every read clones an image, and every future that may hold one has room for it.
+    state: Arc<State>,
 }
 
 /// How many of each there are.
@@ -61,7 +62,9 @@ pub struct Counts {
 /// Where the image stands.
 impl Image {
     pub(crate) fn new(state: State) -> Self {
-        Self { state }
+        Self {
+            state: Arc::new(state),
+        }
     }
 
     /// Index of the last entry that the image includes; `None` before the first.
@@ -131,7 +134,7 @@ impl Image {
             head,
             clients,
             ..
-        } = &self.state;
+        } = &*self.state;
         Counts {
             databases: head.tally.databases,
             collections: head.tally.collections,
@@ -167,7 +170,7 @@ impl Image {
     /// The same rows, of whose changes none is kept: for whoever holds on to an image while many more follow. Its digest is no replica's.
     #[must_use]
     pub fn without_history(mut self) -> Self {
-        self.state.meta.forget_history();
+        Arc::make_mut(&mut self.state).meta.forget_history();
         self
     }
 

@@ -298,7 +298,14 @@ impl Keyspace<Whole> {
         &'a self,
         bounds: (Bound<&'a [u8]>, Bound<&'a [u8]>),
     ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
-        self.rows.range::<_, [u8]>(bounds)
+        // Most are of one key. A range would seek both of its ends, with memory for each way.
+        let (one, many) = match bounds {
+            (Bound::Included(first), Bound::Included(last)) if first == last => {
+                (self.rows.get_key_value(first), None)
+            }
+            _ => (None, Some(self.rows.range::<_, [u8]>(bounds))),
+        };
+        one.into_iter().chain(many.into_iter().flatten())
     }
 
     /// Keys whose rows are not what they were in `before`: the key, the row then, the row now. It costs what differs.
