@@ -33,6 +33,7 @@ mod leadership;
 mod liveness;
 mod membership;
 mod metrics;
+mod pace;
 mod peer;
 mod profile;
 mod proposer;

@@ -2,7 +2,7 @@
 //!
 //! Promises: a command that was refused for size or load was never proposed; a proposal's outcome is either the
 //! machine's answer or an [`Unavailable`] that says whether the command can have been executed. Concurrent proposals
-//! are handed to Raft in batches, in the order in which they arrived. During an election, or while a fresh leader waits for
+//! are handed to Raft in batches ([`crate::pace`]), in the order in which they arrived. During an election, or while a fresh leader waits for
 //! its first acknowledgement, or a new cluster for its features, proposals are held instead of failed, until their deadline.
 //!
 //! Left out on purpose: retries after an unknown outcome. Only the client can retry, with the same request id.
@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::leadership::Leadership;
 use crate::metrics::Metrics;
+use crate::pace::Pace;
 use crate::raft::types::{Applied, CommandBytes, Raft, TypeConfig};
 use crate::room::Room;
 use crate::unavailable::Unavailable;
@@ -200,21 +201,31 @@ impl ProposerTask {
     /// Proposes until `stop`; what is queued then is answered with "stopped".
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut batches = JoinSet::new();
+        let mut pace = Pace::new(BATCH_MAX, Instant::now());
+        let mut batch = Vec::new();
         loop {
-            let mut batch = Vec::new();
-            let has_room = batches.len() < BATCHES_IN_FLIGHT_MAX;
+            // While a batch gathers, further proposals stay in the queue and wake nobody.
+            let takes = batch.is_empty() && batches.len() < BATCHES_IN_FLIGHT_MAX;
             let is_held = self.is_held();
             tokio::select! {
-                received = self.queue.recv_many(&mut batch, BATCH_MAX), if has_room && !is_held => {
+                () = sleep_until(pace.next()), if !batch.is_empty() => {}
+                received = self.queue.recv_many(&mut batch, BATCH_MAX), if takes && !is_held => {
                     if received == 0 {
                         break;
                     }
                 }
-                Some(first) = self.first.recv(), if has_room => batch.push(first),
-                Ok(()) = self.settled.changed(), if is_held => continue,
-                Ok(()) = self.leadership.changed(), if is_held => continue,
-                Some(_) = batches.join_next() => continue,
+                Some(first) = self.first.recv(), if takes => batch.push(first),
+                Ok(()) = self.settled.changed(), if is_held => {}
+                Ok(()) = self.leadership.changed(), if is_held => {}
+                Some(_) = batches.join_next() => {}
                 () = stop.cancelled() => break,
+            }
+            if !pace.lets_go(batch.len(), batches.len(), Instant::now()) {
+                continue;
+            }
+            let mut batch = std::mem::take(&mut batch);
+            if !self.is_held() {
+                pace.fill(&mut batch, &mut self.queue);
             }
             // Submitting here, one batch after the other, keeps the order of arrival; only the waiting is spread.
             let waiting = Waiting {

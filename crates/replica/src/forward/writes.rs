@@ -1,6 +1,6 @@
 //! The writes that travel to the leader.
 //!
-//! Promises: a write leaves at once while few messages are under way, and together with the others that wait while many are.
+//! Promises: a write leaves at once while no other is under way, and together with the others that wait otherwise ([`crate::pace`]).
 //! When another replica leads, or the connection breaks, every write without an answer is told so at once. Left out on
 //! purpose: sending again; whoever waits for the answer decides that ([`super::verdict`]).
 
@@ -10,13 +10,14 @@ use bytes::Bytes;
 use quorate_types::limits::PROPOSALS_IN_FLIGHT_MAX;
 use quorate_types::{Member, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::line::{Line, Over};
 use super::verdict::Attempt;
 use crate::leadership::Leadership;
+use crate::pace::Pace;
 use crate::peer::client::{Peer, Peers};
 use crate::peer::forwarded::PROPOSALS_PER_MESSAGE_MAX;
 use crate::unavailable::Unavailable;
@@ -104,22 +105,32 @@ impl Writes {
 impl WritesTask {
     /// Sends until `stop`; whoever waits for an answer then has none.
     pub(super) async fn run(mut self, stop: CancellationToken) {
+        let mut pace = Pace::new(PROPOSALS_PER_MESSAGE_MAX, Instant::now());
+        let mut queued = Vec::new();
         loop {
-            let under_way = self.line.as_ref().map_or(0, Line::under_way);
-            let mut queued = Vec::new();
+            let takes = queued.is_empty() && self.under_way() < MESSAGES_UNDER_WAY_MAX;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 over = hear(&mut self.line) => if let Err(over) = over {
                     self.hang_up(over);
                 },
-                received = self.queue.recv_many(&mut queued, PROPOSALS_PER_MESSAGE_MAX),
-                    if under_way < MESSAGES_UNDER_WAY_MAX => match received {
-                        0 => break,
-                        _ => self.send(queued),
+                () = sleep_until(pace.next()), if !queued.is_empty() => {}
+                received = self.queue.recv_many(&mut queued, PROPOSALS_PER_MESSAGE_MAX), if takes => {
+                    if received == 0 {
+                        break;
                     }
+                }
+            }
+            if pace.lets_go(queued.len(), self.under_way(), Instant::now()) {
+                pace.fill(&mut queued, &mut self.queue);
+                self.send(std::mem::take(&mut queued));
             }
         }
+    }
+
+    fn under_way(&self) -> usize {
+        self.line.as_ref().map_or(0, Line::under_way)
     }
 
     fn send(&mut self, mut queued: Vec<Queued>) {
