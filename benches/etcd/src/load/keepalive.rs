@@ -1,4 +1,7 @@
 //! Clients that keep leases alive: each has a stream, and on it one lease after the other.
+//!
+//! A single client has a stream to each member, and goes round them. etcd's leader renews a lease four times as fast as its followers, so with
+//! one stream the result would say who happens to lead.
 
 use std::time::Duration;
 
@@ -13,6 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::Caller;
+use super::kv::shares;
 
 /// How many leases there are, which all streams share out.
 const LEASES: usize = 10_000;
@@ -23,6 +27,10 @@ const OPEN_PATIENCE: Duration = Duration::from_secs(10);
 /// See the module.
 pub(super) struct KeepAliveCaller {
     leases: Vec<i64>,
+    streams: Vec<Renewals>,
+}
+
+struct Renewals {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     answers: Streaming<LeaseKeepAliveResponse>,
 }
@@ -52,16 +60,19 @@ pub(super) async fn grant(channels: &[Channel]) -> Result<Vec<i64>, BenchError> 
     Ok(leases)
 }
 
-/// So many clients, each with a stream that has answered once.
+/// So many clients, each with streams that have answered once.
 pub(super) async fn callers(
     channels: &[Channel],
     clients: usize,
     leases: &[i64],
 ) -> Result<Vec<KeepAliveCaller>, BenchError> {
     let (mut tasks, mut callers) = (JoinSet::new(), Vec::new());
-    for (number, channel) in channels.iter().cycle().take(clients).enumerate() {
+    for number in 0..clients {
         let own = leases.iter().skip(number).step_by(clients).copied().collect();
-        tasks.spawn(timeout(OPEN_PATIENCE, open(channel.clone(), own)));
+        tasks.spawn(timeout(
+            OPEN_PATIENCE,
+            open(shares(channels, number, clients), own),
+        ));
     }
     while let Some(joined) = tasks.join_next().await {
         let opened = joined.map_err(|error| BenchError::Broken(error.to_string()))?;
@@ -73,27 +84,28 @@ pub(super) async fn callers(
 }
 
 /// The first request leaves before headers are awaited: etcd sends them with its first answer.
-async fn open(channel: Channel, leases: Vec<i64>) -> Result<KeepAliveCaller, Status> {
-    let (requests, unsent) = mpsc::channel(1);
+async fn open(channels: Vec<Channel>, leases: Vec<i64>) -> Result<KeepAliveCaller, Status> {
     let id = leases
         .first()
         .copied()
         .ok_or_else(|| Status::internal("more clients than leases"))?;
-    // The channel is empty.
-    let _ = requests.try_send(LeaseKeepAliveRequest { id });
-    let answers = LeaseClient::new(channel)
-        .lease_keep_alive(ReceiverStream::new(unsent))
-        .await?;
-    let mut caller = KeepAliveCaller {
-        leases,
-        requests,
-        answers: answers.into_inner(),
-    };
-    caller.answer().await?;
-    Ok(caller)
+    let mut streams = Vec::new();
+    for channel in channels {
+        let (requests, unsent) = mpsc::channel(1);
+        // The channel is empty.
+        let _ = requests.try_send(LeaseKeepAliveRequest { id });
+        let answers = LeaseClient::new(channel)
+            .lease_keep_alive(ReceiverStream::new(unsent))
+            .await?
+            .into_inner();
+        let mut stream = Renewals { requests, answers };
+        stream.answer().await?;
+        streams.push(stream);
+    }
+    Ok(KeepAliveCaller { leases, streams })
 }
 
-impl KeepAliveCaller {
+impl Renewals {
     async fn answer(&mut self) -> Result<(), Status> {
         let answer = self.answers.message().await?;
         let alive = answer.is_some_and(|answer| answer.ttl > 0);
@@ -106,9 +118,11 @@ impl KeepAliveCaller {
 impl Caller for KeepAliveCaller {
     async fn call(&mut self, turn: usize) -> Result<(), Status> {
         let id = self.leases[turn % self.leases.len()];
-        let sent = self.requests.send(LeaseKeepAliveRequest { id }).await;
+        let place = turn % self.streams.len();
+        let stream = &mut self.streams[place];
+        let sent = stream.requests.send(LeaseKeepAliveRequest { id }).await;
         sent.map_err(|_| Status::unavailable("the stream is gone"))?;
-        self.answer().await
+        stream.answer().await
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) fn callers(op: Op, lines: &[Line], clients: usize) -> Vec<KvCaller> {
 }
 
 /// The connections of client `number` of so many.
-fn shares<T: Clone>(connections: &[T], number: usize, clients: usize) -> Vec<T> {
+pub(super) fn shares<T: Clone>(connections: &[T], number: usize, clients: usize) -> Vec<T> {
     if clients < connections.len() {
         return connections
             .iter()
