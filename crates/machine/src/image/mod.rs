@@ -192,7 +192,7 @@ impl Image {
     pub fn snapshot_records(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         quorate_types::sabotage!(SnapshotForgets => {
             let clients = Default::default();
-            return snapshot::write(&State { clients, ..self.state.clone() });
+            return snapshot::write(&State { clients, ..State::clone(&self.state) });
         });
         snapshot::write(&self.state)
     }
