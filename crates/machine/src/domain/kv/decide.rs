@@ -133,12 +133,14 @@ fn execute(user: &mut User, path: Path<'_>) -> Result<KvTxnResult, Refusal> {
 
 fn execute_put(user: &mut User, put: &KvPut) -> KvResultKind {
     let kept = |ignore: bool| ignore.then(|| user.get(&put.key)).flatten();
-    // A key may stay for years, and holds on to nothing else: each field of an entry is decoded into memory of its own (tests/memory.rs).
+    // Copies, since a command is a part of what came over the network with many others, and a key may stay for years.
     let written = Written {
-        value: kept(put.ignore_value).map_or_else(|| put.value.clone(), |row| row.value.clone()),
+        value: kept(put.ignore_value)
+            .map_or_else(|| Bytes::copy_from_slice(&put.value), |row| row.value.clone()),
         lease: kept(put.ignore_lease).map_or(put.lease, |row| row.lease),
     };
-    let before = user.put(put.key.clone(), written).filter(|_| put.prev_kv);
+    let key = Bytes::copy_from_slice(&put.key);
+    let before = user.put(key, written).filter(|_| put.prev_kv);
     KvResultKind::Put {
         before: before.map(|row| KeyRow {
             key: put.key.clone(),
