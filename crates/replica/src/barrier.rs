@@ -131,7 +131,7 @@ impl BarrierTask {
     /// One round, repeated through an election. Returns early when all its readers have given up.
     async fn confirm(&mut self, round: &mut Vec<Passed>) -> Result<Passage, Unavailable> {
         loop {
-            if let Some((Reign { term, .. }, index)) = self.follower.confirm(&self.raft).await {
+            if let Some((Reign { term, .. }, index)) = self.follower.confirm().await {
                 self.published.reached(index).await;
                 return Ok(Passage { term, index });
             }

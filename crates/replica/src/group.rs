@@ -35,7 +35,7 @@ use crate::proposer::Proposer;
 use crate::published::Published;
 use crate::raft::types::Raft;
 use crate::replica::Inner;
-use crate::vouch::Follower;
+use crate::vouch::{Follower, Voucher};
 use crate::watch::WatchHub;
 
 /// What exists once the replica is part of a group.
@@ -49,6 +49,7 @@ pub(crate) struct Group {
     pub(crate) hub: WatchHub,
     pub(crate) proposer: Proposer,
     pub(crate) barrier: Barrier,
+    pub(crate) voucher: Arc<Voucher>,
     pub(crate) transfers: Transfers,
     pub(crate) sessions: Sessions,
     pub(crate) kv_leases: KvLeaseClocks,
@@ -149,6 +150,7 @@ impl Parts {
             transfers.clone(),
         );
         work.spawn(members_task.run(stop()));
+        let voucher = Voucher::new(me, raft.clone(), Arc::clone(&inner.store));
         let (barrier, barrier_task) = Barrier::new(
             me,
             raft.clone(),
@@ -156,7 +158,12 @@ impl Parts {
             isolated.subscribe(),
             applied_reigns.clone(),
             published.clone(),
-            Follower::new(me, Arc::clone(&peers), members.clone(), inner.timing.heartbeat),
+            Follower::new(
+                Arc::clone(&voucher),
+                Arc::clone(&peers),
+                members.clone(),
+                inner.timing.heartbeat,
+            ),
         );
         work.spawn(barrier_task.run(stop()));
         let leases = Arc::new(LeaseKeeper::new(
@@ -184,6 +191,10 @@ impl Parts {
             members: members.clone(),
             leadership: leadership.clone(),
             clock: Arc::clone(clock),
+            voucher: Arc::clone(&voucher),
+            heartbeat: inner.timing.heartbeat,
+            direct_answers: inner.metrics.direct_answers(),
+            tasks: work.tasks(),
             stop: stop(),
         });
         work.spawn(forward_tasks.run());
@@ -271,6 +282,7 @@ impl Parts {
             hub,
             proposer,
             barrier,
+            voucher,
             transfers,
             sessions,
             kv_leases,

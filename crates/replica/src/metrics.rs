@@ -23,6 +23,7 @@ pub(crate) struct Metrics {
     leader_changes: Family<ReasonLabel, Counter>,
     proposals: Family<ResultLabel, Counter>,
     proposal_seconds: Histogram,
+    direct_answers: Counter,
     orphans: OrphanCounters,
     planning: PlanningMetrics,
 }
@@ -128,6 +129,12 @@ impl Metrics {
             "From the request to the outcome of a command, on the replica that proposed it",
             proposal_seconds.clone(),
         );
+        let direct_answers = Counter::default();
+        registry.register(
+            "direct_answers",
+            "Reads and questions about leases of etcd's clients that came alone, and were confirmed over a direct line",
+            direct_answers.clone(),
+        );
         let family = Family::<OutcomeLabel, Counter>::default();
         registry.register(
             "lease_orphans",
@@ -160,9 +167,14 @@ impl Metrics {
             leader_changes,
             proposals,
             proposal_seconds,
+            direct_answers,
             orphans,
             planning,
         }
+    }
+
+    pub(crate) fn direct_answers(&self) -> Counter {
+        self.direct_answers.clone()
     }
 
     pub(crate) fn planning(&self) -> PlanningMetrics {

@@ -6,17 +6,17 @@
 //! ([`Follower`]). That is one exchange, and costs neither replica more than a frame.
 //!
 //! Promises: what passes includes everything that was acknowledged before the question was asked. The leader had voted for nobody else when it
-//! said ([`say`]) what is committed, the follower for nobody else when its vote was looked at, and both came after the question. Another
+//! said ([`Voucher::say`]) what is committed, the follower for nobody else when its vote was looked at, and both came after the question. Another
 //! leader needs the vote of one of them, so it was elected later still, and had committed nothing by then. It takes no clock.
 //! Left out on purpose: groups in which the two are no majority, and leaders that have not committed an entry of their own; both ask all
 //! voters ([`crate::barrier`]).
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::ServerState;
-use quorate_store::Store;
-use quorate_types::{Index, Member, NodeId};
+use quorate_store::{LogState, Store};
+use quorate_types::{Index, Member, NodeId, Position};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -26,10 +26,10 @@ use crate::peer::exchange::Exchange;
 use crate::peer::service::reign_of;
 use crate::peer::{forwarded, wire};
 use crate::raft::membership::is_majority;
-use crate::raft::types::{LogId, Raft, Vote};
+use crate::raft::types::{LogId, Raft, Vote, position};
 
 /// The largest group in which two are a majority.
-const GROUP_MAX: usize = 3;
+pub(crate) const GROUP_MAX: usize = 3;
 
 /// What a leader says, and what the asker has to see to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,22 +58,78 @@ pub(crate) fn voted_for(store: &dyn Store) -> Option<Reign> {
     })
 }
 
-/// At `me`: the index that a state must have applied to be new enough for `asker`, unless others have to be asked, too.
-pub(crate) async fn say(raft: &Raft, me: NodeId, asker: NodeId) -> Option<Vouched<Index>> {
-    let said = raft.with_raft_state(move |state| {
-        let leads = state.server_state == ServerState::Leader;
-        // The second is what followers may have heard of already.
-        let committed = state.local_committed().max(state.cluster_committed()).copied();
-        let voters = state.membership_state.effective().membership().get_joint_config();
-        let reign = leads.then(|| begun(me, state.vote_ref(), committed))??;
-        is_majority(voters, |voter| [me, asker].contains(voter)).then_some((reign, committed?))
-    });
-    // A replica that stops says so elsewhere.
-    let (reign, committed) = said.await.ok()??;
-    Some(Vouched {
-        said: Index(committed.index()),
-        if_follows: Some(reign),
-    })
+/// Says how far the log is committed, while this replica leads.
+pub(crate) struct Voucher {
+    me: NodeId,
+    raft: Raft,
+    store: Arc<dyn Store>,
+    /// What Raft said last, and for whom: asking it wakes its task, and most reads find the log as the one before them did.
+    said: Mutex<Vec<(NodeId, Position)>>,
+}
+
+impl Voucher {
+    pub(crate) fn new(me: NodeId, raft: Raft, store: Arc<dyn Store>) -> Arc<Self> {
+        let said = Mutex::default();
+        Arc::new(Self {
+            me,
+            raft,
+            store,
+            said,
+        })
+    }
+
+    /// The index that a state must have applied to be new enough for `asker`, unless others have to be asked, too.
+    pub(crate) async fn say(&self, asker: NodeId) -> Option<Vouched<Index>> {
+        let last = last_of_reign(self.store.log_state());
+        let Position { term, leader, index } = match last.filter(|last| self.said().contains(&(asker, *last)))
+        {
+            Some(unchanged) => unchanged,
+            None => self.ask_raft(asker).await?,
+        };
+        Some(Vouched {
+            said: index,
+            if_follows: Some(Reign { term, leader }),
+        })
+    }
+
+    /// The last committed entry, if it is of this replica's present reign, and the two are a majority.
+    async fn ask_raft(&self, asker: NodeId) -> Option<Position> {
+        let me = self.me;
+        let committed = self.raft.with_raft_state(move |state| {
+            let leads = state.server_state == ServerState::Leader;
+            // The second is what followers may have heard of already.
+            let committed = state.local_committed().max(state.cluster_committed()).copied();
+            let voters = state.membership_state.effective().membership().get_joint_config();
+            leads.then(|| begun(me, state.vote_ref(), committed))??;
+            committed.filter(|_| is_majority(voters, |voter| [me, asker].contains(voter)))
+        });
+        // A replica that stops says so elsewhere.
+        let committed = position(&committed.await.ok()??);
+        let mut said = self.said();
+        said.retain(|(whom, what)| *whom != asker && *what == committed);
+        said.push((asker, committed));
+        Some(committed)
+    }
+
+    fn said(&self) -> MutexGuard<'_, Vec<(NodeId, Position)>> {
+        // Nothing panics while it holds the lock.
+        self.said.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The log's last entry, if the vote is still for who wrote it. When that is what a leader has said to be committed, it can say so again:
+/// entries and votes are in the store before anybody hears of them, so it has committed no more, changed no voters, and voted for nobody else.
+fn last_of_reign(log: LogState) -> Option<Position> {
+    let vote = log.vote?;
+    log.last
+        .filter(|last| (last.term, last.leader) == (vote.term, vote.node))
+}
+
+/// Whom a leader asks in this turn, where one follower may do.
+pub(crate) fn follower(me: NodeId, members: &[Member], turn: usize) -> Option<&Member> {
+    let mut others = members.iter().filter(|member| member.node != me);
+    let place = turn.checked_rem(others.clone().count())?;
+    others.nth(place).filter(|_| members.len() <= GROUP_MAX)
 }
 
 /// The reign of `me`, once it has committed an entry of its own: only then does it know what earlier leaders had committed.
@@ -84,7 +140,7 @@ fn begun(me: NodeId, vote: &Vote, committed: Option<LogId>) -> Option<Reign> {
 
 /// The follower that a leader asks.
 pub(crate) struct Follower {
-    me: NodeId,
+    voucher: Arc<Voucher>,
     peers: Arc<Peers>,
     members: watch::Receiver<Vec<Member>>,
     patience: Duration,
@@ -96,13 +152,13 @@ pub(crate) struct Follower {
 impl Follower {
     /// Some other member; one that does not answer for `patience` is passed over.
     pub(crate) fn new(
-        me: NodeId,
+        voucher: Arc<Voucher>,
         peers: Arc<Peers>,
         members: watch::Receiver<Vec<Member>>,
         patience: Duration,
     ) -> Self {
         Self {
-            me,
+            voucher,
             peers,
             members,
             patience,
@@ -113,9 +169,9 @@ impl Follower {
 
     /// At the leader: the index that a state must have applied to be new enough for reads that have arrived, and the reign that it is
     /// proven for. `None`: all others have to be asked.
-    pub(crate) async fn confirm(&mut self, raft: &Raft) -> Option<(Reign, Index)> {
+    pub(crate) async fn confirm(&mut self) -> Option<(Reign, Index)> {
         let (follower, peer) = self.chosen()?;
-        let vouched = say(raft, self.me, follower).await?;
+        let vouched = self.voucher.say(follower).await?;
         let reign = vouched.if_follows?;
         let mut client = peer.urgent();
         let call = |request| async move { client.saved_vote(request).await };
@@ -130,11 +186,7 @@ impl Follower {
 
     fn chosen(&self) -> Option<(NodeId, Arc<Peer>)> {
         let members = self.members.borrow();
-        let others: Vec<&Member> = members.iter().filter(|member| member.node != self.me).collect();
-        if members.len() > GROUP_MAX || others.is_empty() {
-            return None;
-        }
-        let follower = others[self.passed_over % others.len()];
+        let follower = follower(self.voucher.me, &members, self.passed_over)?;
         Some((follower.node, self.peers.get(follower).ok()?))
     }
 }

@@ -18,7 +18,7 @@ use crate::duties::kv_leases::{LeaseQuestion, LeaseSaid};
 use crate::group::Group;
 use crate::peer::forwarded::{Answered, Proposal, Proposed};
 use crate::unavailable::Unavailable;
-use crate::vouch::{self, Vouched};
+use crate::vouch::Vouched;
 
 /// Messages of one asker whose proposals are under way at once; the next one waits to be read.
 const MESSAGES_MAX: usize = 64;
@@ -79,7 +79,7 @@ pub(crate) async fn read_index(
 ) -> Result<Vouched<Index>, Unavailable> {
     lead(group)?;
     if let Some(asker) = vouching
-        && let Some(said) = vouch::say(&group.raft, group.identity.node, asker).await
+        && let Some(said) = group.voucher.say(asker).await
     {
         return Ok(said);
     }

@@ -39,6 +39,7 @@ use tonic::{Request, Status};
 
 use super::answers::{Answers, Requests};
 use super::caller::Caller;
+use super::direct::DirectLine;
 use super::exchange::Exchange;
 use super::granted::Granted;
 use super::wire;
@@ -101,6 +102,13 @@ impl Peers {
         let peer = Arc::new(Peer::new(self, member)?);
         connected.insert(member.node, Arc::clone(&peer));
         Ok(peer)
+    }
+
+    /// A new direct line to `member`, however long that takes.
+    pub(crate) async fn direct_line(&self, member: &Member) -> std::io::Result<DirectLine> {
+        let to = member.node;
+        let stream = self.network.dial(&member.peer_address).await?;
+        DirectLine::open(stream, Caller { to, ..self.me }).await
     }
 
     /// Opens the connection for small and urgent calls now instead of at the first of them.

@@ -13,15 +13,24 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use quorate_host::{Listener, Stream, incoming};
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tonic::transport::server::Connected;
 
+use super::direct;
 use super::service::PeerService;
 use super::wire::peer_server::PeerServer;
 use crate::ending::Ending;
+
+/// A connection that says nothing for so long is closed.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+/// After an accept that failed: without a file to spare, the next one would fail at once.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
 /// Serves the peer protocol until `ending`.
 pub(crate) fn serve(
@@ -31,7 +40,7 @@ pub(crate) fn serve(
 ) -> impl Future<Output = ()> + Send + 'static {
     let (stop, tasks) = (ending.stop(), ending.tasks());
     async move {
-        let service = PeerServer::new(service)
+        let calls = PeerServer::new(service.clone())
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let server = tonic::transport::Server::builder()
@@ -39,9 +48,20 @@ pub(crate) fn serve(
             .initial_connection_window_size(16 << 20)
             .http2_keepalive_interval(Some(Duration::from_secs(2)))
             .http2_keepalive_timeout(Some(Duration::from_secs(2)))
-            .add_service(service);
-        let connections =
-            incoming(listener).map(|accepted| accepted.map(|stream| Connection::new(stream, &stop, &tasks)));
+            .add_service(calls);
+        // A connection that finds it full waits in its own task.
+        let (grpc, sorted) = mpsc::channel(1);
+        let accepting = incoming(listener).for_each(async |accepted| match accepted {
+            Ok(stream) => {
+                let connection = Connection::new(stream, &stop, &tasks);
+                tasks.spawn(sort(connection, service.clone(), grpc.clone()));
+            }
+            Err(error) => {
+                tracing::debug!(%error, "a peer's connection was not accepted");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        });
+        let connections = ReceiverStream::new(sorted).map(io::Result::Ok);
         // Streams between peers never end by themselves, so the server is dropped rather than drained.
         tokio::select! {
             served = server.serve_with_incoming(connections) => {
@@ -49,14 +69,35 @@ pub(crate) fn serve(
                     tracing::error!(%error, "the peer service has ended");
                 }
             }
+            () = accepting => {}
             () = stop.cancelled() => {}
         }
+    }
+}
+
+/// Serves a direct line, and passes any other connection on.
+async fn sort(mut connection: Connection, service: PeerService, grpc: mpsc::Sender<Connection>) {
+    match timeout(GREETING_TIMEOUT, connection.read_u8()).await {
+        Ok(Ok(direct::FIRST_BYTE)) => {
+            if let Err(error) = direct::serve(connection, &service).await {
+                tracing::debug!(%error, "a direct line has ended");
+            }
+        }
+        Ok(Ok(first)) => {
+            connection.unread = Some(first);
+            // Nobody takes it when the replica stops.
+            let _ = grpc.send(connection).await;
+        }
+        // Somebody knocked, or says nothing.
+        Ok(Err(_)) | Err(_) => {}
     }
 }
 
 /// An accepted connection that breaks when the replica stops.
 struct Connection {
     stream: Stream,
+    /// Its first byte, which was looked at and is to be read again.
+    unread: Option<u8>,
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     _alive: TaskTrackerToken,
 }
@@ -65,6 +106,7 @@ impl Connection {
     fn new(stream: Stream, stop: &CancellationToken, tasks: &TaskTracker) -> Self {
         Self {
             stream,
+            unread: None,
             stopped: Box::pin(stop.clone().cancelled_owned()),
             _alive: tasks.token(),
         }
@@ -95,6 +137,10 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.poll_stopped(cx)?;
+        if let Some(first) = self.unread.take_if(|_| buffer.remaining() > 0) {
+            buffer.put_slice(&[first]);
+            return Poll::Ready(Ok(()));
+        }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
@@ -129,7 +175,7 @@ impl AsyncWrite for Connection {
 #[cfg(test)]
 mod tests {
     use quorate_host::{Network, Tcp};
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::AsyncWriteExt;
 
     use super::*;
 

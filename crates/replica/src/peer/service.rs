@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::caller::Caller;
 use super::wire::peer_server::Peer;
-use super::{convert, forwarded, leases, members, snapshot, wire};
+use super::{convert, forwarded, members, questions, snapshot, wire};
 use crate::failover::crash::DownReport;
 use crate::failover::gate::{self, Judgement};
 use crate::failover::{Reign, observed::Observed};
@@ -29,7 +29,6 @@ use crate::group::Group;
 use crate::liveness::board::{Board, OpenConnection};
 use crate::membership::MemberError;
 use crate::raft::types::{Raft, TypeConfig, Vote};
-use crate::vouch::voted_for;
 
 /// How long a voter waits for its own knowledge when a request asks to bypass the lease: the death notice or the
 /// leader's transfer may be a moment behind the candidate's request.
@@ -55,33 +54,16 @@ pub(crate) struct Inside<'a> {
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl PeerService {
+    fn group(&self) -> Result<&Arc<Group>, Status> {
+        let group = self.formed.group();
+        group.ok_or_else(|| Status::unavailable("this replica is not part of a group yet"))
+    }
+
     /// Checks who calls whom.
     fn admit<T>(&self, request: &Request<T>) -> Result<Inside<'_>, Status> {
-        let group = self
-            .formed
-            .group()
-            .ok_or_else(|| Status::unavailable("this replica is not part of a group yet"))?;
+        let group = self.group()?;
         let caller = Caller::read(request.metadata())?;
-        if caller.cluster != group.identity.cluster {
-            return Err(Status::failed_precondition(format!(
-                "cluster {} calls cluster {}: check the list of peers",
-                caller.cluster, group.identity.cluster
-            )));
-        }
-        if caller.to != group.identity.node {
-            return Err(Status::failed_precondition(format!(
-                "the call is for node {}, this is node {}: check the addresses",
-                caller.to, group.identity.node
-            )));
-        }
-        if let Some(member) = group.member(caller.from)
-            && member.incarnation != caller.incarnation
-        {
-            return Err(Status::permission_denied(format!(
-                "node {} has another data directory than the group admitted: it must rejoin under a new id",
-                caller.from
-            )));
-        }
+        check_caller(group, caller)?;
         Ok(Inside {
             raft: &group.raft,
             observed: &group.observed,
@@ -94,12 +76,17 @@ impl PeerService {
     /// caller, too.
     fn admit_member<T>(&self, request: &Request<T>) -> Result<(Arc<Group>, NodeId), Status> {
         let from = self.admit(request)?.caller.from;
-        let group = self
-            .formed
-            .group()
-            .ok_or_else(|| Status::unavailable("stopped"))?;
+        let group = self.group()?;
         check_member(group, from)?;
         Ok((Arc::clone(group), from))
+    }
+
+    /// The same on a direct line.
+    pub(super) fn group_of_member(&self, caller: Caller) -> Result<Arc<Group>, Status> {
+        let group = self.group()?;
+        check_caller(group, caller)?;
+        check_member(group, caller.from)?;
+        Ok(Arc::clone(group))
     }
 
     /// Answers a member's questions, with who asks, one after the other, over a stream that stays open.
@@ -125,6 +112,30 @@ impl PeerService {
         });
         Ok(Response::new(Box::pin(answers)))
     }
+}
+
+fn check_caller(group: &Group, caller: Caller) -> Result<(), Status> {
+    if caller.cluster != group.identity.cluster {
+        return Err(Status::failed_precondition(format!(
+            "cluster {} calls cluster {}: check the list of peers",
+            caller.cluster, group.identity.cluster
+        )));
+    }
+    if caller.to != group.identity.node {
+        return Err(Status::failed_precondition(format!(
+            "the call is for node {}, this is node {}: check the addresses",
+            caller.to, group.identity.node
+        )));
+    }
+    if let Some(member) = group.member(caller.from)
+        && member.incarnation != caller.incarnation
+    {
+        return Err(Status::permission_denied(format!(
+            "node {} has another data directory than the group admitted: it must rejoin under a new id",
+            caller.from
+        )));
+    }
+    Ok(())
 }
 
 fn check_member(group: &Group, from: NodeId) -> Result<(), Status> {
@@ -208,10 +219,7 @@ impl Peer for PeerService {
             applicant,
         } = request.into_inner();
         let applicant = convert::from_applicant(applicant)?;
-        let group = self
-            .formed
-            .group()
-            .ok_or_else(|| Status::unavailable("this replica is not part of a group yet"))?;
+        let group = self.group()?;
         if cluster_id != group.identity.cluster.to_bytes()[..] {
             return Err(Status::failed_precondition(format!(
                 "this replica belongs to cluster {}: check the list of peers",
@@ -343,10 +351,7 @@ impl Peer for PeerService {
         request: Request<wire::SnapshotOffsetRequest>,
     ) -> Result<Response<wire::SnapshotOffsetResponse>, Status> {
         self.admit(&request)?;
-        let group = self
-            .formed
-            .group()
-            .ok_or_else(|| Status::unavailable("stopped"))?;
+        let group = self.group()?;
         let offset = snapshot::offset(&*group.store, request.into_inner().id).await?;
         Ok(Response::new(wire::SnapshotOffsetResponse { offset }))
     }
@@ -356,10 +361,7 @@ impl Peer for PeerService {
         request: Request<Streaming<wire::SnapshotChunk>>,
     ) -> Result<Response<wire::InstallSnapshotResponse>, Status> {
         let Inside { raft, caller, .. } = self.admit(&request)?;
-        let group = self
-            .formed
-            .group()
-            .ok_or_else(|| Status::unavailable("stopped"))?;
+        let group = self.group()?;
         let _open = self.board.open(caller.boot);
         let vote = snapshot::receive(raft, &group.store, request.into_inner()).await?;
         Ok(Response::new(wire::InstallSnapshotResponse {
@@ -372,10 +374,7 @@ impl Peer for PeerService {
         request: Request<wire::DigestRequest>,
     ) -> Result<Response<wire::DigestResponse>, Status> {
         self.admit(&request)?;
-        let group = self
-            .formed
-            .group()
-            .ok_or_else(|| Status::unavailable("stopped"))?;
+        let group = self.group()?;
         let digest = group.digests.at(Index(request.into_inner().index));
         let digest = digest
             .map(|digest| digest.to_be_bytes().to_vec().into())
@@ -409,42 +408,21 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::ReadIndexRequest>>,
     ) -> Result<Response<Self::ReadIndexStream>, Status> {
-        self.converse(
-            request,
-            |group, from, question: wire::ReadIndexRequest| async move {
-                let patience = forwarded::from_patience(question.patience_ms);
-                let vouching = question.vouches.then_some(from);
-                Ok(forwarded::to_read_index(
-                    serve::read_index(&group, vouching, patience).await,
-                ))
-            },
-        )
+        self.converse(request, questions::read_index)
     }
 
     async fn saved_vote(
         &self,
         request: Request<Streaming<wire::Blank>>,
     ) -> Result<Response<Self::SavedVoteStream>, Status> {
-        self.converse(request, |group, _, _: wire::Blank| async move {
-            // Whoever has not voted follows nobody, and term 0 has no leader.
-            Ok(voted_for(&*group.store)
-                .map(forwarded::to_reign)
-                .unwrap_or_default())
-        })
+        self.converse(request, questions::saved_vote)
     }
 
     async fn ask_leases(
         &self,
         request: Request<Streaming<wire::AskLeasesRequest>>,
     ) -> Result<Response<Self::AskLeasesStream>, Status> {
-        self.converse(request, |group, from, asked: wire::AskLeasesRequest| async move {
-            let patience = forwarded::from_patience(asked.patience_ms);
-            let vouching = asked.vouches.then_some(from);
-            let questions = leases::from_questions(asked)?;
-            Ok(leases::to_said(
-                serve::ask_leases(&group, vouching, &questions, patience).await,
-            ))
-        })
+        self.converse(request, questions::ask_leases)
     }
 
     async fn change_members(

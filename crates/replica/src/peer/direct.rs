@@ -1,0 +1,94 @@
+//! Direct lines: connections to the peers' port without HTTP/2, for one small question at a time.
+//!
+//! Over gRPC a question passes several tasks at either end, and each wakes a thread. Here whoever asks writes and reads the socket itself,
+//! and one task answers. `DirectGreeting` in `peer.proto` has the format.
+//!
+//! Promises: an answer always belongs to the question, since asking takes the line and only an answer gives it back. A stranger costs 64 KiB
+//! and [`SILENCE_MAX`] at most. Left out on purpose: errors, pings and flow control; a line just ends. When it is worth using
+//! ([`crate::forward`]).
+
+use std::io;
+use std::time::Duration;
+
+use prost::Message;
+use quorate_host::{Io, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::caller::Caller;
+use super::wire::{self, direct_question::Call};
+
+/// What a direct line begins with; HTTP/2 begins with `P`.
+pub(super) const FIRST_BYTE: u8 = b'Q';
+/// A line on which nothing is asked for so long is closed: its other end may be gone without a word.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The end that asks.
+pub(crate) struct DirectLine(Frames<Stream>);
+
+impl DirectLine {
+    /// Greets over a new connection. Fails when the peer does not admit `caller`, or knows no such lines.
+    pub(super) async fn open(mut stream: Stream, caller: Caller) -> io::Result<Self> {
+        stream.write_u8(FIRST_BYTE).await?;
+        let mut frames = Frames(BufReader::new(stream));
+        frames.write(&caller.greeting().encode_to_vec()).await?;
+        let wire::Blank {} = frames.read().await?;
+        Ok(Self(frames))
+    }
+
+    /// `A` is what this call is answered with.
+    pub(crate) async fn ask<A: Message + Default>(mut self, call: Call) -> io::Result<(Self, A)> {
+        let question = wire::DirectQuestion { call: Some(call) };
+        self.0.write(&question.encode_to_vec()).await?;
+        let answer = self.0.read().await?;
+        Ok((self, answer))
+    }
+}
+
+/// Who answers on direct lines.
+pub(super) trait Answerer {
+    /// Whether `caller` may ask.
+    fn greet(&self, caller: Caller) -> Result<(), Status>;
+
+    /// The encoded answer, if it still may.
+    fn answer(&self, caller: Caller, call: Call) -> impl Future<Output = Result<Vec<u8>, Status>> + Send;
+}
+
+/// Answers on a connection whose [`FIRST_BYTE`] was read, until something ends it.
+pub(super) async fn serve(connection: impl Io, answerer: &impl Answerer) -> io::Result<()> {
+    let mut frames = Frames(BufReader::new(connection));
+    let greeting = timeout(SILENCE_MAX, frames.read()).await??;
+    let caller = Caller::of_greeting(&greeting).ok_or_else(|| io::Error::other("a malformed greeting"))?;
+    answerer.greet(caller).map_err(io::Error::other)?;
+    let mut answer = wire::Blank {}.encode_to_vec();
+    loop {
+        let next = async {
+            frames.write(&answer).await?;
+            frames.read().await
+        };
+        let wire::DirectQuestion { call } = timeout(SILENCE_MAX, next).await??;
+        let call = call.ok_or_else(|| io::Error::other("an unknown question"))?;
+        answer = answerer.answer(caller, call).await.map_err(io::Error::other)?;
+    }
+}
+
+/// Messages behind their lengths.
+struct Frames<S>(BufReader<S>);
+
+impl<S: Io> Frames<S> {
+    async fn write(&mut self, message: &[u8]) -> io::Result<()> {
+        let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+        // In one piece, so that the peer wakes once.
+        self.0
+            .write_all(&[&length.to_be_bytes(), message].concat())
+            .await?;
+        self.0.flush().await
+    }
+
+    async fn read<M: Message + Default>(&mut self) -> io::Result<M> {
+        let mut message = vec![0; self.0.read_u16().await?.into()];
+        self.0.read_exact(&mut message).await?;
+        Ok(M::decode(&message[..])?)
+    }
+}
