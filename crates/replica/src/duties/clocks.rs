@@ -32,6 +32,8 @@ pub(crate) struct LeaseClocks {
 struct Clock {
     ttl: Duration,
     expires_at: Duration,
+    /// When the newest renewal arrived.
+    renewed_at: Duration,
     /// Its expiry was proposed.
     expiring: bool,
     /// Its holder is to come back, and has not yet.
@@ -54,6 +56,7 @@ impl LeaseClocks {
         let clock = Clock {
             ttl,
             expires_at: now + ttl,
+            renewed_at: Duration::ZERO,
             expiring: false,
             awaited,
         };
@@ -84,7 +87,9 @@ impl LeaseClocks {
     pub(crate) fn renew(&mut self, lease: Leased, arrived: Duration) -> Option<Duration> {
         let clock = self.clocks.get_mut(&lease).filter(|clock| !clock.expiring)?;
         self.due.remove(&(clock.expires_at, lease));
-        (clock.expires_at, clock.awaited) = (arrived + clock.ttl, false);
+        // Renewals overtake one another while they wait for their proofs, and each was promised its whole time.
+        clock.renewed_at = clock.renewed_at.max(arrived);
+        (clock.expires_at, clock.awaited) = (clock.renewed_at + clock.ttl, false);
         self.due.insert((clock.expires_at, lease));
         Some(clock.ttl)
     }
@@ -199,6 +204,14 @@ mod tests {
         assert_eq!(clocks.left(A, ms(50)), Some(ms(80)));
         assert_eq!(clocks.take_due(ms(129), 10), []);
         assert_eq!(clocks.take_due(ms(130), 10), [A]);
+    }
+
+    #[test]
+    fn a_renewal_that_was_overtaken_takes_no_time_away() {
+        let mut clocks = running();
+        assert_eq!(clocks.renew(A, ms(60)), Some(TTL));
+        assert_eq!(clocks.renew(A, ms(30)), Some(TTL));
+        assert_eq!(clocks.next_due(), Some(ms(160)));
     }
 
     #[test]
