@@ -55,6 +55,10 @@ fn garbage() -> Vec<Vec<u8>> {
         // A greeting of TLS, and of a liveness link of nobody's cluster.
         vec![0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3],
         hello,
+        // Direct lines: without a greeting, with an empty one, with noise for one.
+        b"Q".to_vec(),
+        b"Q\0\0".to_vec(),
+        [b"Q\xff\xff".as_slice(), &noise].concat(),
     ]
 }
 

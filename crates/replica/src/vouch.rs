@@ -221,6 +221,34 @@ mod tests {
         }
     }
 
+    #[test]
+    fn nothing_is_said_again_after_another_vote() {
+        let last = Position {
+            term: Term(4),
+            leader: NodeId(1),
+            index: Index(9),
+        };
+        for (name, vote, want) in [
+            ("for who wrote it", Some((4, 1)), Some(last)),
+            ("for another candidate of its term", Some((4, 2)), None),
+            ("for the same in a later term", Some((5, 1)), None),
+            ("none", None, None),
+        ] {
+            let vote = vote.map(|(term, node)| quorate_store::Vote {
+                term: Term(term),
+                node: NodeId(node),
+                committed: true,
+            });
+            let log = LogState {
+                vote,
+                committed: Some(last),
+                purged: None,
+                last: Some(last),
+            };
+            assert_eq!(last_of_reign(log), want, "{name}");
+        }
+    }
+
     quorate_types::when_sabotage! {
         #[test]
         fn a_vote_that_nobody_looks_at_would_be_noticed() {

@@ -92,3 +92,113 @@ impl<S: Io> Frames<S> {
         Ok(M::decode(&message[..])?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_types::{BootId, ClusterId, Incarnation, NodeId};
+    use tokio::io::duplex;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const MEMBER: Caller = Caller {
+        cluster: ClusterId(u128::from_be_bytes([b'c'; 16])),
+        from: NodeId(1),
+        to: NodeId(2),
+        boot: BootId(u128::from_be_bytes([b'b'; 16])),
+        incarnation: Incarnation(u128::from_be_bytes([b'i'; 16])),
+    };
+    // Golden bytes: replicas of two releases talk to one another.
+    const GREETING: &[u8] =
+        b"\0\x3a\x0a\x10cccccccccccccccc\x10\x01\x18\x02\x22\x10bbbbbbbbbbbbbbbb\x2a\x10iiiiiiiiiiiiiiii";
+    const WELCOME: &[u8] = b"\0\0";
+    const QUESTION: &[u8] = b"\0\x02\x12\0";
+    const ANSWER: &[u8] = b"\0\x04\x08\x07\x10\x01";
+    const VOTE: wire::Vote = wire::Vote {
+        term: 7,
+        node: 1,
+        committed: false,
+    };
+
+    /// Tells [`MEMBER`] its vote, and nobody anything else.
+    struct Voter;
+
+    impl Answerer for Voter {
+        fn greet(&self, caller: Caller) -> Result<(), Status> {
+            (caller == MEMBER)
+                .then_some(())
+                .ok_or(Status::permission_denied(""))
+        }
+
+        async fn answer(&self, _: Caller, call: Call) -> Result<Vec<u8>, Status> {
+            match call {
+                Call::SavedVote(_) => Ok(VOTE.encode_to_vec()),
+                _ => Err(Status::permission_denied("")),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn what_an_asker_sends_and_understands() {
+        let (near, mut far) = duplex(1_024);
+        far.write_all(&[WELCOME, ANSWER, &ANSWER[..4]].concat())
+            .await
+            .unwrap();
+        far.shutdown().await.unwrap();
+        let call = || Call::SavedVote(wire::Blank {});
+        let line = DirectLine::open(Stream::new(near), MEMBER).await.unwrap();
+        let (line, vote) = line.ask::<wire::Vote>(call()).await.unwrap();
+        assert_eq!(vote, VOTE);
+        assert!(line.ask::<wire::Vote>(call()).await.is_err(), "half an answer");
+        let mut sent = Vec::new();
+        far.read_to_end(&mut sent).await.unwrap();
+        assert_eq!(sent, [b"Q", GREETING, QUESTION, QUESTION].concat());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_answered_and_when_a_line_ends() {
+        let mut stranger = GREETING.to_vec();
+        stranger[4] = b'x';
+        let at_once = Duration::ZERO;
+        let cases: [(&str, &[&[u8]], &[&[u8]], Duration); 9] = [
+            (
+                "two questions",
+                &[GREETING, QUESTION, QUESTION],
+                &[WELCOME, ANSWER, ANSWER],
+                SILENCE_MAX,
+            ),
+            ("nothing", &[], &[], SILENCE_MAX),
+            ("half a greeting", &[&GREETING[..9]], &[], SILENCE_MAX),
+            ("an empty greeting", &[b"\0\0", QUESTION], &[], at_once),
+            ("another cluster", &[&stranger, QUESTION], &[], at_once),
+            ("the longest garbage", &[&[0xff; 65_537]], &[], at_once),
+            (
+                "an empty question",
+                &[GREETING, b"\0\0", QUESTION],
+                &[WELCOME],
+                at_once,
+            ),
+            (
+                "one of a later release",
+                &[GREETING, b"\0\x02\x7a\0"],
+                &[WELCOME],
+                at_once,
+            ),
+            (
+                "a refused one",
+                &[GREETING, b"\0\x02\x0a\0", QUESTION],
+                &[WELCOME],
+                at_once,
+            ),
+        ];
+        for (name, sent, want, want_after) in cases {
+            let (near, mut far) = duplex(128 * 1_024);
+            far.write_all(&sent.concat()).await.unwrap();
+            let begun = Instant::now();
+            serve(near, &Voter).await.expect_err(name);
+            let mut heard = Vec::new();
+            far.read_to_end(&mut heard).await.unwrap();
+            assert_eq!((heard, begun.elapsed()), (want.concat(), want_after), "{name}");
+        }
+    }
+}
