@@ -227,6 +227,7 @@ impl ProposerTask {
             if !self.is_held() {
                 pace.fill(&mut batch, &mut self.queue);
             }
+            pace.leaves(batch.len(), Instant::now());
             // Submitting here, one batch after the other, keeps the order of arrival; only the waiting is spread.
             let waiting = Waiting {
                 me: self.me,

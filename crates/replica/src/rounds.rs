@@ -13,10 +13,10 @@ use tokio::time::{Instant, timeout_at};
 use crate::unavailable::Unavailable;
 
 /// So many callers in one round are a crowd: each of them waits for the processor rather than for an answer.
-const CROWD: usize = 8;
+pub(crate) const CROWD: usize = 8;
 /// How long the next crowd gathers at most. With one millisecond, and no look at who has come, 1,000 clients read a fifth less, and 64
 /// renewed a fifth fewer leases (benches/etcd-speed.md).
-const GATHER: Duration = Duration::from_millis(3);
+pub(crate) const GATHER: Duration = Duration::from_millis(3);
 
 /// Where callers wait; cheap to clone.
 pub(crate) struct Waiting<T>(Arc<Shared<T>>);
@@ -110,6 +110,22 @@ impl<T> Rounds<T> {
         round
     }
 
+    /// For whoever has a rule of its own: the first `round_max` as soon as `count` wait, and from `until` on as soon as one does. Cancel-safe.
+    pub(crate) async fn gathered(&mut self, count: usize, until: Instant, round_max: usize) -> Vec<T> {
+        // A timer would take until the next millisecond even for a moment that has passed.
+        if Instant::now() < until {
+            let _ = timeout_at(until, self.come(count)).await;
+        }
+        self.come(1).await;
+        let waiting = &mut self.shared.state().waiting;
+        waiting.drain(..round_max.min(waiting.len())).collect()
+    }
+
+    /// How many wait.
+    pub(crate) fn count(&self) -> usize {
+        self.shared.state().waiting.len()
+    }
+
     /// Those who came since: whatever is asked from now on is asked for them, too.
     pub(crate) fn add_to(&mut self, round: &mut Vec<T>) {
         round.append(&mut self.shared.state().waiting);
@@ -192,6 +208,17 @@ mod tests {
             }
         };
         assert_eq!((round.len(), begun.elapsed()), (1, GATHER));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rule_of_ones_own_keeps_order_and_bounds() {
+        let (waiting, mut rounds) = rounds(64, "tests");
+        (1..=5).for_each(|caller| waiting.join(caller).expect("there is room"));
+        let begun = Instant::now();
+        assert_eq!(rounds.gathered(5, begun + GATHER, 3).await, [1, 2, 3]);
+        assert_eq!((rounds.count(), begun.elapsed()), (2, Duration::ZERO));
+        assert_eq!(rounds.gathered(5, begun + GATHER, 3).await, [4, 5]);
+        assert_eq!(begun.elapsed(), GATHER);
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
 //! The writes that travel to the leader.
 //!
-//! Promises: a write leaves at once while no other is under way, and together with the others that wait otherwise ([`crate::pace`]).
+//! Promises: a write that is alone leaves at once, and others together ([`super::gather`]).
 //! When another replica leads, or the connection breaks, every write without an answer is told so at once. Left out on
 //! purpose: sending again; whoever waits for the answer decides that ([`super::verdict`]).
 
@@ -9,17 +9,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_types::limits::PROPOSALS_IN_FLIGHT_MAX;
 use quorate_types::{Member, NodeId};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
+use super::gather::Gather;
 use super::line::{Line, Over};
 use super::verdict::Attempt;
 use crate::leadership::Leadership;
-use crate::pace::Pace;
 use crate::peer::client::{Peer, Peers};
 use crate::peer::forwarded::PROPOSALS_PER_MESSAGE_MAX;
+use crate::rounds::{Rounds, Waiting, rounds};
 use crate::unavailable::Unavailable;
 
 /// Messages that wait for answers at once. Further writes gather into fewer, larger ones: a message costs far more than a write, at both
@@ -29,7 +30,7 @@ const MESSAGES_UNDER_WAY_MAX: usize = 4;
 /// Sends writes to the leader; cheap to clone.
 #[derive(Clone)]
 pub(super) struct Writes {
-    queue: mpsc::Sender<Queued>,
+    queue: Waiting<Queued>,
 }
 
 /// A write, and who waits for its answer.
@@ -52,7 +53,7 @@ pub(super) struct WritesTask {
     peers: Arc<Peers>,
     members: watch::Receiver<Vec<Member>>,
     leadership: watch::Receiver<Leadership>,
-    queue: mpsc::Receiver<Queued>,
+    queue: Rounds<Queued>,
     /// To whom writes went last, until that is over.
     line: Option<Line>,
 }
@@ -65,7 +66,7 @@ impl Writes {
         members: watch::Receiver<Vec<Member>>,
         leadership: watch::Receiver<Leadership>,
     ) -> (Self, WritesTask) {
-        let (queue, receiver) = mpsc::channel(PROPOSALS_IN_FLIGHT_MAX);
+        let (queue, receiver) = rounds(PROPOSALS_IN_FLIGHT_MAX, "writes to forward");
         let task = WritesTask {
             me,
             peers,
@@ -85,14 +86,8 @@ impl Writes {
             deadline,
             said,
         };
-        match self.queue.try_send(queued) {
-            Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(_)) => {
-                return Attempt::Failed(Unavailable::Overloaded {
-                    what: "writes to forward",
-                });
-            }
-            Err(mpsc::error::TrySendError::Closed(_)) => return Attempt::Failed(Unavailable::Stopped),
+        if let Err(why) = self.queue.join(queued) {
+            return Attempt::Failed(why);
         }
         match timeout_at(deadline, hears).await {
             Ok(Ok(attempt)) => attempt,
@@ -105,26 +100,22 @@ impl Writes {
 impl WritesTask {
     /// Sends until `stop`; whoever waits for an answer then has none.
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut pace = Pace::new(PROPOSALS_PER_MESSAGE_MAX, Instant::now());
-        let mut queued = Vec::new();
+        let mut gather = Gather::nothing(Instant::now());
         loop {
-            let takes = queued.is_empty() && self.under_way() < MESSAGES_UNDER_WAY_MAX;
+            let takes = self.under_way() < MESSAGES_UNDER_WAY_MAX;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                over = hear(&mut self.line) => if let Err(over) = over {
+                heard = hear(&mut self.line) => if let Err(over) = heard {
                     self.hang_up(over);
+                    gather = Gather::nothing(Instant::now());
+                } else if self.under_way() == 0 {
+                    gather = gather.answered(self.queue.count(), Instant::now());
                 },
-                () = sleep_until(pace.next()), if !queued.is_empty() => {}
-                received = self.queue.recv_many(&mut queued, PROPOSALS_PER_MESSAGE_MAX), if takes => {
-                    if received == 0 {
-                        break;
-                    }
+                queued = self.queue.gathered(gather.count, gather.until, PROPOSALS_PER_MESSAGE_MAX), if takes => {
+                    self.send(queued);
+                    gather = Gather::behind(self.line.as_ref().map_or(0, Line::unanswered), Instant::now());
                 }
-            }
-            if pace.lets_go(queued.len(), self.under_way(), Instant::now()) {
-                pace.fill(&mut queued, &mut self.queue);
-                self.send(std::mem::take(&mut queued));
             }
         }
     }
