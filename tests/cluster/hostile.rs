@@ -105,7 +105,13 @@ fn garbage_on_every_port_while_the_cluster_serves() {
             }
         }
         load.progress(100, LONG).await.unwrap();
-        drop(slow);
+        // Nobody may stay for ever without saying who they are.
+        for mut stream in slow {
+            let port = stream.peer_addr();
+            // With a reset or in order.
+            let ended = timeout(LONG, stream.read_to_end(&mut Vec::new())).await;
+            assert!(ended.is_ok(), "{port:?} keeps a stranger");
+        }
         for process in cluster.processes() {
             assert_eq!(process.state(), State::Running, "{}", process.log_tail());
             let log = std::fs::read_to_string(process.log_path()).unwrap();

@@ -68,9 +68,7 @@ async fn dial(network: Arc<dyn Network>, uri: Uri, mishap: Mishap) -> io::Result
     Ok(TokioIo::new(Answered::by(stream, mishap)))
 }
 
-/// The connections that `listener` accepts, for a tonic server.
-///
-/// A failed accept (too many open files, say) is given to tonic, which logs it and goes on.
+/// The connections that `listener` accepts. A failed accept (too many open files, say) is passed on, and does not end them.
 pub fn incoming(listener: Listener) -> impl stream::Stream<Item = io::Result<Stream>> {
     stream::unfold(listener, |mut listener| async move {
         let accepted = listener.accept().await;

@@ -4,7 +4,7 @@
 //! and one task answers. `DirectGreeting` in `peer.proto` has the format.
 //!
 //! Promises: an answer always belongs to the question, since asking takes the line and only an answer gives it back. A stranger costs 64 KiB
-//! and [`SILENCE_MAX`] at most. Left out on purpose: errors, pings and flow control; a line just ends. When it is worth using
+//! and [`GREETING_TIMEOUT`] at most. Left out on purpose: errors, pings and flow control; a line just ends. When it is worth using
 //! ([`crate::forward`]).
 
 use std::io;
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::caller::Caller;
+use super::serve::GREETING_TIMEOUT;
 use super::wire::{self, direct_question::Call};
 
 /// What a direct line begins with; HTTP/2 begins with `P`.
@@ -58,7 +59,7 @@ pub(super) trait Answerer {
 /// Answers on a connection whose [`FIRST_BYTE`] was read, until something ends it.
 pub(super) async fn serve(connection: impl Io, answerer: &impl Answerer) -> io::Result<()> {
     let mut frames = Frames(BufReader::new(connection));
-    let greeting = timeout(SILENCE_MAX, frames.read()).await??;
+    let greeting = timeout(GREETING_TIMEOUT, frames.read()).await??;
     let caller = Caller::of_greeting(&greeting).ok_or_else(|| io::Error::other("a malformed greeting"))?;
     answerer.greet(caller).map_err(io::Error::other)?;
     let mut answer = wire::Blank {}.encode_to_vec();
@@ -167,8 +168,8 @@ mod tests {
                 &[WELCOME, ANSWER, ANSWER],
                 SILENCE_MAX,
             ),
-            ("nothing", &[], &[], SILENCE_MAX),
-            ("half a greeting", &[&GREETING[..9]], &[], SILENCE_MAX),
+            ("nothing", &[], &[], GREETING_TIMEOUT),
+            ("half a greeting", &[&GREETING[..9]], &[], GREETING_TIMEOUT),
             ("an empty greeting", &[b"\0\0", QUESTION], &[], at_once),
             ("another cluster", &[&stranger, QUESTION], &[], at_once),
             ("the longest garbage", &[&[0xff; 65_537]], &[], at_once),

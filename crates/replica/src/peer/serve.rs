@@ -3,10 +3,12 @@
 //! Promises: once the replica's end is announced, every connection that this port has accepted breaks, and the owner's
 //! [`Ending`] waits until they are gone. tonic leaves that to the end of the process, which comes much later where
 //! several replicas live in one program: until then a peer would go on asking a replica that has stopped, over a
-//! connection that looks healthy, and never dial the one that was started in its place.
+//! connection that looks healthy, and never dial the one that was started in its place. A stranger who does not say what it
+//! speaks stays for [`GREETING_TIMEOUT`], and there are [`CONNECTIONS_MAX`] connections at most.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use futures_util::StreamExt;
 use quorate_host::{Listener, Stream, incoming};
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -27,8 +29,12 @@ use super::service::PeerService;
 use super::wire::peer_server::PeerServer;
 use crate::ending::Ending;
 
-/// A connection that says nothing for so long is closed.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections at once; more are closed at once. A peer needs a handful.
+const CONNECTIONS_MAX: usize = 1_024;
+/// A connection that has not said what it speaks after so long is closed.
+pub(super) const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+/// What HTTP/2 begins with (RFC 9113, section 3.4). tonic would wait for it for ever: its pings begin only behind it.
+const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// After an accept that failed: without a file to spare, the next one would fail at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
@@ -51,11 +57,15 @@ pub(crate) fn serve(
             .add_service(calls);
         // A connection that finds it full waits in its own task.
         let (grpc, sorted) = mpsc::channel(1);
+        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let accepting = incoming(listener).for_each(async |accepted| match accepted {
-            Ok(stream) => {
-                let connection = Connection::new(stream, &stop, &tasks);
-                tasks.spawn(sort(connection, service.clone(), grpc.clone()));
-            }
+            Ok(stream) => match Arc::clone(&room).try_acquire_owned() {
+                Ok(place) => {
+                    let connection = Connection::new(stream, place, &stop, &tasks);
+                    tasks.spawn(sort(connection, service.clone(), grpc.clone()));
+                }
+                Err(_) => tracing::debug!("the peers' port is full; a connection was closed"),
+            },
             Err(error) => {
                 tracing::debug!(%error, "a peer's connection was not accepted");
                 sleep(ACCEPT_PAUSE).await;
@@ -75,39 +85,65 @@ pub(crate) fn serve(
     }
 }
 
-/// Serves a direct line, and passes any other connection on.
+/// Serves a direct line, and passes HTTP/2 on.
 async fn sort(mut connection: Connection, service: PeerService, grpc: mpsc::Sender<Connection>) {
-    match timeout(GREETING_TIMEOUT, connection.read_u8()).await {
-        Ok(Ok(direct::FIRST_BYTE)) => {
+    match spoken(&mut connection).await {
+        Some(Spoken::Direct) => {
             if let Err(error) = direct::serve(connection, &service).await {
                 tracing::debug!(%error, "a direct line has ended");
             }
         }
-        Ok(Ok(first)) => {
-            connection.unread = Some(first);
+        Some(Spoken::Http2) => {
+            connection.unread = PREFACE;
             // Nobody takes it when the replica stops.
             let _ = grpc.send(connection).await;
         }
-        // Somebody knocked, or says nothing.
-        Ok(Err(_)) | Err(_) => {}
+        None => {}
     }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Spoken {
+    Direct,
+    Http2,
+}
+
+/// Reads what a connection begins with. `None` of whoever only knocks, speaks something else, or is too slow.
+async fn spoken(connection: &mut (impl AsyncRead + Unpin)) -> Option<Spoken> {
+    let reading = async {
+        let mut said = [0; PREFACE.len()];
+        said[0] = connection.read_u8().await.ok()?;
+        if said[0] != PREFACE[0] {
+            return (said[0] == direct::FIRST_BYTE).then_some(Spoken::Direct);
+        }
+        connection.read_exact(&mut said[1..]).await.ok()?;
+        (said == *PREFACE).then_some(Spoken::Http2)
+    };
+    timeout(GREETING_TIMEOUT, reading).await.ok()?
 }
 
 /// An accepted connection that breaks when the replica stops.
 struct Connection {
     stream: Stream,
-    /// Its first byte, which was looked at and is to be read again.
-    unread: Option<u8>,
+    /// Its first bytes, which were looked at and are to be read again.
+    unread: &'static [u8],
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
+    _place: OwnedSemaphorePermit,
     _alive: TaskTrackerToken,
 }
 
 impl Connection {
-    fn new(stream: Stream, stop: &CancellationToken, tasks: &TaskTracker) -> Self {
+    fn new(
+        stream: Stream,
+        place: OwnedSemaphorePermit,
+        stop: &CancellationToken,
+        tasks: &TaskTracker,
+    ) -> Self {
         Self {
             stream,
-            unread: None,
+            unread: &[],
             stopped: Box::pin(stop.clone().cancelled_owned()),
+            _place: place,
             _alive: tasks.token(),
         }
     }
@@ -121,6 +157,14 @@ impl Connection {
             )),
             Poll::Pending => Ok(()),
         }
+    }
+
+    /// A write that has to wait fails, too, once the replica stops: a direct line is not read meanwhile.
+    fn or_stopped<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if written.is_pending() {
+            self.poll_stopped(cx)?;
+        }
+        written
     }
 }
 
@@ -137,22 +181,22 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.poll_stopped(cx)?;
-        if let Some(first) = self.unread.take_if(|_| buffer.remaining() > 0) {
-            buffer.put_slice(&[first]);
-            return Poll::Ready(Ok(()));
+        if !self.unread.is_empty() {
+            return Pin::new(&mut self.unread).poll_read(cx, buffer);
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-/// Writing needs no watch of its own: a connection is always being read, which ends it.
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.or_stopped(written, cx)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let written = Pin::new(&mut self.stream).poll_flush(cx);
+        self.or_stopped(written, cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -164,7 +208,8 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, buffers)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
+        self.or_stopped(written, cx)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -175,9 +220,52 @@ impl AsyncWrite for Connection {
 #[cfg(test)]
 mod tests {
     use quorate_host::{Network, Tcp};
-    use tokio::io::AsyncWriteExt;
+    use tokio::io::{AsyncWriteExt, duplex};
+    use tokio::time::Instant;
 
     use super::*;
+
+    fn connection(stream: Stream, ending: &Ending) -> Connection {
+        let place = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        Connection::new(stream, place, &ending.stop(), &ending.tasks())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_spoken_and_how_long_a_stranger_stays() {
+        let at_once = Duration::ZERO;
+        let cases: [(&str, &[u8], Option<Spoken>, Duration); 7] = [
+            ("HTTP/2", PREFACE, Some(Spoken::Http2), at_once),
+            ("a direct line", b"Q", Some(Spoken::Direct), at_once),
+            ("nothing", b"", None, GREETING_TIMEOUT),
+            ("one byte", b"P", None, GREETING_TIMEOUT),
+            ("all but one", &PREFACE[..23], None, GREETING_TIMEOUT),
+            ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", None, at_once),
+            ("TLS", &[0x16, 3, 1], None, at_once),
+        ];
+        for (name, sent, want, want_after) in cases {
+            let (mut near, mut far) = duplex(64);
+            far.write_all(sent).await.unwrap();
+            let begun = Instant::now();
+            assert_eq!(
+                (spoken(&mut near).await, begun.elapsed()),
+                (want, want_after),
+                "{name}"
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_nobody_reads_ends_with_the_replica() {
+        let ((near, _far), ending) = (duplex(1), Ending::default());
+        let mut connection = connection(Stream::new(near), &ending);
+        let writer = tokio::spawn(async move { connection.write_all(b"two").await });
+        ending.end().await;
+        assert!(writer.is_finished());
+        assert_eq!(
+            writer.await.unwrap().unwrap_err().kind(),
+            io::ErrorKind::ConnectionAborted
+        );
+    }
 
     #[tokio::test]
     async fn a_connection_breaks_when_its_replica_stops_and_is_waited_for() {
@@ -185,7 +273,7 @@ mod tests {
         let address = listener.local_address().expect("an address");
         let (dialed, accepted) = futures_util::future::join(Tcp.dial(&address), listener.accept()).await;
         let ending = Ending::default();
-        let mut connection = Connection::new(accepted.expect("accepted"), &ending.stop(), &ending.tasks());
+        let mut connection = connection(accepted.expect("accepted"), &ending);
         let mut dialed = dialed.expect("dialed");
         dialed.write_all(b"ping").await.expect("written");
         let mut four = [0; 4];
