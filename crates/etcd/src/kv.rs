@@ -13,20 +13,34 @@ use tonic::{Request, Response, Status};
 
 use crate::auth::{Credentials, Guard};
 use crate::convert::{answer, request as convert};
+use crate::limits::TXN_OPS_MAX;
 use crate::node::{Node, decide};
 use crate::{deadline, error};
 
 /// What a call ends with.
 type Answer<T> = Result<Response<T>, Status>;
 
-pub(crate) struct Kv<N>(pub(crate) N, pub(crate) Guard);
+pub(crate) struct Kv<N> {
+    pub(crate) node: N,
+    pub(crate) guard: Guard,
+    pub(crate) txn_ops_max: usize,
+}
 
 impl<N: Node> Kv<N> {
+    /// With etcd's default limit.
+    pub(crate) fn new(node: N, guard: Guard) -> Self {
+        Self {
+            node,
+            guard,
+            txn_ops_max: TXN_OPS_MAX,
+        }
+    }
+
     /// The state to read: this replica's own, or one that includes everything acknowledged.
     async fn image(&self, is_serializable: bool, deadline: Instant) -> Result<Image, Status> {
         let image = match is_serializable {
-            true => self.0.read_stale(),
-            false => self.0.read(deadline).await,
+            true => self.node.read_stale(),
+            false => self.node.read(deadline).await,
         };
         image.map_err(|unavailable| error::unavailable(&unavailable))
     }
@@ -38,7 +52,7 @@ impl<N: Node> Kv<N> {
         command: Command,
         deadline: Instant,
     ) -> Result<KvReply, Status> {
-        match self.1.decide(&self.0, shown, command, deadline).await? {
+        match self.guard.decide(&self.node, shown, command, deadline).await? {
             Reply::Kv(reply) => Ok(reply),
             _ => Err(error::unexpected()),
         }
@@ -57,11 +71,14 @@ impl<N: Node> kv_server::Kv for Kv<N> {
             key: &range.key,
             range_end: &range.range_end,
         };
-        let image = self.1.read(&self.0, image, &shown, &need, deadline).await?;
+        let image = self
+            .guard
+            .read(&self.node, image, &shown, &need, deadline)
+            .await?;
         let ranged = image
             .kv_range(&range)
             .map_err(|refusal| error::refused(&refusal))?;
-        let header = self.0.stamp().header(image.kv_revision());
+        let header = self.node.stamp().header(image.kv_revision());
         Ok(Response::new(answer::range(header, ranged)))
     }
 
@@ -70,7 +87,7 @@ impl<N: Node> kv_server::Kv for Kv<N> {
         let shown = Credentials::of(request.metadata());
         let command = convert::put(request.into_inner()).map_err(error::invalid)?;
         let reply = self.transact(&shown, command, deadline).await?;
-        let answer = answer::put(&self.0.stamp(), reply);
+        let answer = answer::put(&self.node.stamp(), reply);
         answer.map(Response::new).ok_or_else(error::unexpected)
     }
 
@@ -79,28 +96,28 @@ impl<N: Node> kv_server::Kv for Kv<N> {
         let shown = Credentials::of(request.metadata());
         let command = convert::delete(request.into_inner()).map_err(error::invalid)?;
         let reply = self.transact(&shown, command, deadline).await?;
-        let answer = answer::delete(&self.0.stamp(), reply);
+        let answer = answer::delete(&self.node.stamp(), reply);
         answer.map(Response::new).ok_or_else(error::unexpected)
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Answer<TxnResponse> {
         let deadline = deadline::of(request.metadata());
         let shown = Credentials::of(request.metadata());
-        let command = convert::txn(request.into_inner()).map_err(error::invalid)?;
+        let command = convert::txn(request.into_inner(), self.txn_ops_max).map_err(error::invalid)?;
         let reply = self.transact(&shown, command, deadline).await?;
-        Ok(Response::new(answer::txn(&self.0.stamp(), reply)))
+        Ok(Response::new(answer::txn(&self.node.stamp(), reply)))
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Answer<CompactionResponse> {
         let deadline = deadline::of(request.metadata());
         let shown = Credentials::of(request.metadata());
-        let required = self.1.require(&self.0, &shown, &KvNeed::Root, deadline);
+        let required = self.guard.require(&self.node, &shown, &KvNeed::Root, deadline);
         required.await.map_err(error::denied)?;
         let command = convert::compaction(request.into_inner()).map_err(error::invalid)?;
-        decide(&self.0, command, deadline).await?;
+        decide(&self.node, command, deadline).await?;
         // The head has the keyspace's revision, and this replica has applied what it answers.
         let image = self.image(true, deadline).await?;
-        let header = self.0.stamp().header(image.kv_revision());
+        let header = self.node.stamp().header(image.kv_revision());
         Ok(Response::new(answer::compaction(header)))
     }
 }

@@ -102,12 +102,30 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 use tower::util::MapResponseLayer;
 
-/// All services, over `node`, whose group has URLs of this scheme, with leases under this policy. Streams end with `ending`, and so
+/// What an operator may choose; as in etcd by default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Settings {
+    /// What becomes of leases.
+    pub leases: LeasePolicy,
+    /// Takes the place of [`limits::TXN_OPS_MAX`] for what clients send to this replica.
+    pub txn_ops_max: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            leases: LeasePolicy::default(),
+            txn_ops_max: limits::TXN_OPS_MAX,
+        }
+    }
+}
+
+/// All services, over `node`, whose group has URLs of this scheme. Streams end with `ending`, and so
 /// do the tasks that they lean on, which are left to `tasks`. Must be called in a tokio runtime.
 pub fn routes<N: Group>(
     node: N,
     scheme: Scheme,
-    leases: &LeasePolicy,
+    settings: &Settings,
     ending: &CancellationToken,
     tasks: &TaskTracker,
 ) -> Routes {
@@ -115,12 +133,17 @@ pub fn routes<N: Group>(
     let guard = auth::Guard::new();
     let watch = Arc::new(watch::Watch::new(node.clone(), guard.clone(), ending.clone()));
     tasks.spawn(watch.work());
-    let lease = lease::Lease::new(node.clone(), guard.clone(), ending.clone(), leases);
+    let lease = lease::Lease::new(node.clone(), guard.clone(), ending.clone(), &settings.leases);
     let lease = Arc::new(lease);
     tasks.spawn(lease.work());
-    let kv = || kv::Kv(node.clone(), guard.clone());
+    let kv = kv::Kv {
+        node: node.clone(),
+        guard: guard.clone(),
+        txn_ops_max: settings.txn_ops_max,
+    };
     let contests = contest::Contests::new(
-        kv(),
+        // Their transactions are our own, and no limit of the operator's is to refuse them.
+        kv::Kv::new(node.clone(), guard.clone()),
         Arc::clone(&lease),
         Arc::clone(&watch),
         ending.clone(),
@@ -136,7 +159,7 @@ pub fn routes<N: Group>(
     let auth = auth::Auth::new(node.clone(), guard.clone(), tasks.clone());
     let lock = lock::Lock(Arc::clone(&contests));
     let election = election::Election(contests);
-    let routes = Routes::new(KvServer::new(kv()).max_decoding_message_size(bytes_max))
+    let routes = Routes::new(KvServer::new(kv).max_decoding_message_size(bytes_max))
         .add_service(AuthServer::new(auth).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::from_arc(watch).max_decoding_message_size(bytes_max))
         .add_service(LeaseServer::from_arc(lease).max_decoding_message_size(bytes_max))

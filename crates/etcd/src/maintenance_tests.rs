@@ -19,7 +19,7 @@ use crate::testing::{Memory, delete, delete_request, get_request, is_absent, put
 fn services() -> (Kv<Memory>, Maintenance<Memory>) {
     let memory = Memory::new();
     (
-        Kv(memory.clone(), Guard::new()),
+        Kv::new(memory.clone(), Guard::new()),
         Maintenance::new(memory, Guard::new()),
     )
 }

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::convert::request as convert;
+use crate::limits::TXN_OPS_MAX;
 use crate::node::{Node, Stamp};
 
 pub(crate) use contest::Served;
@@ -104,7 +105,7 @@ pub(crate) fn txn_command(success: Vec<RequestOp>) -> Command {
         success,
         ..TxnRequest::default()
     };
-    convert::txn(request).expect("a transaction")
+    convert::txn(request, TXN_OPS_MAX).expect("a transaction")
 }
 
 /// A group of one, without a log.

@@ -37,7 +37,7 @@ pub struct Builder {
     snapshot: SnapshotEvery,
     session_grace: Duration,
     compaction: Option<AutoCompaction>,
-    leases: LeasePolicy,
+    etcd: quorate_etcd::Settings,
     kv_quota_bytes: Option<u64>,
     version: String,
     options: Options,
@@ -66,7 +66,7 @@ impl Builder {
             snapshot: SnapshotEvery::default(),
             session_grace: SESSION_GRACE_DEFAULT,
             compaction: None,
-            leases: LeasePolicy::default(),
+            etcd: quorate_etcd::Settings::default(),
             kv_quota_bytes: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             options: Options::default(),
@@ -150,7 +150,13 @@ impl Builder {
     /// What becomes of etcd's leases whose keepers are gone, and how long leases live at most; as in etcd by default. The same at
     /// all replicas.
     pub fn leases(mut self, policy: LeasePolicy) -> Self {
-        self.leases = policy;
+        self.etcd.leases = policy;
+        self
+    }
+
+    /// Operations that a transaction of etcd's may have at this replica; 128 by default.
+    pub fn txn_ops_max(mut self, ops: usize) -> Self {
+        self.etcd.txn_ops_max = ops;
         self
     }
 
@@ -217,7 +223,6 @@ impl Builder {
     /// [`StartError`]; nothing is left behind then.
     pub async fn start(self) -> Result<Coordinator, StartError> {
         let (config, data) = self.checked()?;
-        let leases = self.leases;
         let entry = entry(&config);
         let tls = self.secured(&entry)?;
         let below = self.network.first_to_end();
@@ -266,8 +271,9 @@ impl Builder {
             Some(_) => quorate_etcd::Scheme::Https,
             None => quorate_etcd::Scheme::Http,
         };
-        let etcd =
-            |life: &Life| quorate_etcd::routes(replica.clone(), scheme, &leases, &life.ending, &life.tasks);
+        let etcd = |life: &Life| {
+            quorate_etcd::routes(replica.clone(), scheme, &self.etcd, &life.ending, &life.tasks)
+        };
         let server = Server::start(replica.clone(), listeners, self.options, etcd);
         tracing::info!(name = %entry.name, clients = entry.client_address, "the replica has started");
         let mut tasks = JoinSet::new();
@@ -297,7 +303,7 @@ impl Builder {
             snapshot: self.snapshot,
             session_grace: self.session_grace,
             compaction: self.compaction,
-            orphan_grace: self.leases.checked()?.orphan_grace,
+            orphan_grace: self.etcd.leases.checked()?.orphan_grace,
             kv_quota_bytes: self.kv_quota_bytes.unwrap_or_else(|| memory_bytes() / 2),
             version: self.version.clone(),
         };

@@ -186,17 +186,46 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
                 let told = within(late.message()).await.unwrap().expect("an event");
                 events += told.events.len();
             }
-            drop(deaf);
-            // A watch that is behind what is forgotten is told so, and its stream goes on.
+            // What the others have not read is forgotten under them.
             let compaction = CompactionRequest {
                 revision,
                 physical: true,
             };
             within(keys.compact(compaction)).await.unwrap();
             neighbour.end().await;
+            drop(deaf);
         })
         .await;
     });
+}
+
+/// Some clients send their first request only when they have the head.
+#[tokio::test]
+async fn a_stream_of_watches_is_open_before_its_client_says_anything() {
+    let cluster = Running::start(1).await;
+    let mut watches = WatchClient::new(channel(cluster.leader().await));
+    within(watches.watch(stream::pending())).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_transaction_is_as_long_as_the_operator_allows() {
+    let cluster = Running::with(1, |plan| plan.argument("--max-txn-ops=1000")).await;
+    let mut keys = KvClient::new(channel(cluster.leader().await));
+    let of = |ops: usize| TxnRequest {
+        success: (0..ops)
+            .map(|key| RequestOp {
+                request: Some(Op::RequestPut(put(&key.to_string(), Vec::new()))),
+            })
+            .collect(),
+        ..TxnRequest::default()
+    };
+    let done = within(keys.txn(of(1_000))).await.unwrap();
+    assert_eq!(done.into_inner().responses.len(), 1_000);
+    let refused = within(keys.txn(of(1_001))).await.unwrap_err();
+    assert_eq!(
+        refused.message(),
+        "etcdserver: too many operations in txn request"
+    );
 }
 
 /// The message in protobuf.

@@ -92,6 +92,10 @@ pub(crate) struct Arguments {
     #[arg(long, env = "QUORATE_QUOTA_BACKEND_BYTES", value_name = "BYTES")]
     pub(crate) quota_backend_bytes: Option<u64>,
 
+    /// Operations that a transaction of etcd's may have [default: 128]
+    #[arg(long, env = "QUORATE_MAX_TXN_OPS", value_name = "OPERATIONS")]
+    pub(crate) max_txn_ops: Option<u64>,
+
     /// A lease of etcd's whose keeper's connection broke is revoked after this, unless there is a sign of life: off, or 800ms or
     /// longer. The same at all replicas [default: off]
     #[arg(long, env = "QUORATE_LEASE_ORPHAN_GRACE", value_name = "TIME")]

@@ -35,6 +35,7 @@ pub(crate) struct File {
     pub(crate) auto_compaction_mode: Option<String>,
     pub(crate) auto_compaction_retention: Option<String>,
     pub(crate) quota_backend_bytes: Option<u64>,
+    pub(crate) max_txn_ops: Option<u64>,
     #[serde(default)]
     pub(crate) lease: Lease,
     pub(crate) snapshot_every: Option<u64>,
@@ -132,6 +133,7 @@ mod tests {
             auto_compaction_mode,
             auto_compaction_retention,
             quota_backend_bytes,
+            max_txn_ops,
             lease,
             snapshot_every,
             snapshot_keep,
@@ -152,7 +154,7 @@ mod tests {
                 && snapshot_keep.is_some()
         );
         assert!(auto_compaction_mode.is_some() && auto_compaction_retention.is_some());
-        assert!(quota_backend_bytes.is_some());
+        assert!(quota_backend_bytes.is_some() && max_txn_ops.is_some());
         assert!(
             drain_ms.is_some() && log.is_some() && log_format.is_some(),
             "every key is shown"

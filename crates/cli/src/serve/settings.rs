@@ -6,7 +6,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::{AutoCompaction, Builder, Coordinator, LeasePolicy, Listed, Profile, SnapshotEvery, TlsFiles};
+use quorate::{
+    AutoCompaction, Builder, Coordinator, LeasePolicy, Listed, Profile, SnapshotEvery, TXN_OPS_MAX, TlsFiles,
+};
 
 use super::arguments::Arguments;
 use super::file::File;
@@ -22,6 +24,8 @@ const MS_MAX: u64 = 3_600_000;
 const ENTRIES_MAX: u64 = 10_000_000;
 /// Largest quota: clients read it as a signed number.
 const QUOTA_BYTES_MAX: u64 = i64::MAX as u64;
+/// Largest `max_txn_ops`: a transaction is applied in one step, in which nobody else is served.
+const TXN_OPS_CEILING: u64 = 65_536;
 
 /// See the module.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,6 +42,7 @@ pub(crate) struct Settings {
     pub(crate) compaction: Option<AutoCompaction>,
     /// `None` leaves it to the library.
     pub(crate) kv_quota_bytes: Option<u64>,
+    pub(crate) txn_ops_max: usize,
     pub(crate) leases: LeasePolicy,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) drain: Duration,
@@ -125,6 +130,8 @@ impl Settings {
         )?;
         let quota = arguments.quota_backend_bytes.or(file.quota_backend_bytes);
         let quota = number("quota_backend_bytes", quota, 0, 0, QUOTA_BYTES_MAX)?;
+        let txn_ops = arguments.max_txn_ops.or(file.max_txn_ops);
+        let txn_ops = number("max_txn_ops", txn_ops, TXN_OPS_MAX as u64, 1, TXN_OPS_CEILING)?;
         let default = SnapshotEvery::default();
         let snapshot = SnapshotEvery {
             entries: number(
@@ -167,6 +174,7 @@ impl Settings {
             compaction,
             // As to etcd, 0 stands for the default.
             kv_quota_bytes: (quota > 0).then_some(quota),
+            txn_ops_max: txn_ops as usize,
             leases: leases::policy(arguments, file.lease)?,
             snapshot,
             drain: ms("drain_ms", arguments.drain_ms, file.drain_ms, 5_000)?,
@@ -188,6 +196,7 @@ impl Settings {
             .session_grace(self.session_grace)
             .auto_compaction(self.compaction)
             .kv_quota_bytes(self.kv_quota_bytes)
+            .txn_ops_max(self.txn_ops_max)
             .leases(self.leases)
             .drain_timeout(self.drain);
         let builder = match &self.http {
@@ -503,6 +512,20 @@ mod tests {
                     ..listing()
                 },
                 "quota_backend_bytes: 18446744073709551615 is out of range",
+            ),
+            (
+                Arguments {
+                    max_txn_ops: Some(0),
+                    ..listing()
+                },
+                "max_txn_ops: 0 is out of range",
+            ),
+            (
+                Arguments {
+                    max_txn_ops: Some(65_537),
+                    ..listing()
+                },
+                "max_txn_ops: 65537 is out of range",
             ),
         ];
         for (arguments, want) in cases {

@@ -25,7 +25,7 @@ use crate::testing::{Memory, delete_request, get_request, is_absent, put, put_re
 fn services() -> (Auth<Memory>, Kv<Memory>) {
     let (memory, guard) = (Memory::new(), Guard::new());
     let auth = Auth::new(memory.clone(), guard.clone(), TaskTracker::new());
-    (auth, Kv(memory, guard))
+    (auth, Kv::new(memory, guard))
 }
 
 /// What an error is to a client.

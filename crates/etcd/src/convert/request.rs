@@ -9,7 +9,7 @@ use quorate_api::etcdserverpb::{
 use quorate_replica::machine::{Command, KvDelete, KvOp, KvOrder, KvPut, KvRange, KvTarget, KvTxn};
 
 use super::{Invalid, compare, overlap, unsigned};
-use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX};
+use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX};
 
 /// A read. Its size is bounded by that of a message alone, as in etcd: it enters no log.
 pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
@@ -69,9 +69,9 @@ pub(crate) fn delete(request: DeleteRangeRequest) -> Result<Command, Invalid> {
     Ok(alone(KvOp::Delete(take_delete(request))))
 }
 
-/// A transaction.
-pub(crate) fn txn(request: TxnRequest) -> Result<Command, Invalid> {
-    check_txn(&request, TXN_OPS_MAX, TXN_DEPTH_MAX)?;
+/// A transaction of `ops_max` operations at most.
+pub(crate) fn txn(request: TxnRequest, ops_max: usize) -> Result<Command, Invalid> {
+    check_txn(&request, ops_max, TXN_DEPTH_MAX)?;
     overlap::check(&request)?;
     check_size(&request)?;
     Ok(Command::Kv(take_txn(request)?))

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_api::etcdserverpb::Compare;
 
 use super::*;
+use crate::limits::TXN_OPS_MAX;
 use crate::testing::{
     bytes, delete, delete_request, get, get_request, is_absent, put, put_request, txn as nested,
 };
@@ -346,7 +347,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
         ),
     ];
     for (name, request, want) in cases {
-        assert_eq!(txn(request).map(drop), want, "{name}");
+        assert_eq!(txn(request, TXN_OPS_MAX).map(drop), want, "{name}");
     }
 }
 
@@ -360,9 +361,9 @@ fn a_large_transaction_is_refused_for_its_size_last() {
         }
     };
     let apart = inside(vec![large("a"), large("b")], vec![]);
-    assert_eq!(txn(apart).map(drop), Err(Invalid::TooLarge));
+    assert_eq!(txn(apart, TXN_OPS_MAX).map(drop), Err(Invalid::TooLarge));
     let twice = inside(vec![large("a"), large("a")], vec![]);
-    assert_eq!(txn(twice).map(drop), Err(Invalid::DuplicateKey));
+    assert_eq!(txn(twice, TXN_OPS_MAX).map(drop), Err(Invalid::DuplicateKey));
 }
 
 #[test]
@@ -416,7 +417,7 @@ fn a_command_says_what_the_request_says() {
         success: vec![get("g")],
         failure: vec![nested(&[], vec![], vec![])],
     };
-    let Ok(Command::Kv(taken)) = txn(request) else {
+    let Ok(Command::Kv(taken)) = txn(request, TXN_OPS_MAX) else {
         panic!("a good transaction");
     };
     assert_eq!(taken.compares.len(), 1);

@@ -57,7 +57,7 @@ fn told<T>(answer: Answer<T>) -> (Code, String) {
 #[tokio::test]
 async fn keys_go_with_their_lease() {
     let lease = service();
-    let kv = Kv(lease.node.clone(), Guard::new());
+    let kv = Kv::new(lease.node.clone(), Guard::new());
     let granted = grant(&lease, 7).await.expect("a grant").into_inner();
     assert_eq!((granted.id, granted.ttl), (7, 60));
     put(&kv, "b", 7).await;
@@ -166,7 +166,7 @@ async fn a_stream_ends_with_its_first_error_and_when_the_server_stops() {
 #[tokio::test]
 async fn leases_are_for_who_may_write_their_keys() {
     let lease = service();
-    let kv = Kv(lease.node.clone(), Guard::new());
+    let kv = Kv::new(lease.node.clone(), Guard::new());
     enable(&lease.node);
     let said = |code, text: &str| (code, format!("etcdserver: {text}"));
     let denied = || said(Code::PermissionDenied, "permission denied");

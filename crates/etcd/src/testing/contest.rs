@@ -40,7 +40,7 @@ impl Served {
         let work = tokio::spawn(watch.work());
         let policy = LeasePolicy::default();
         let lease = Lease::new(node.clone(), guard.clone(), ending.clone(), &policy);
-        let kv = Kv(node.clone(), guard);
+        let kv = Kv::new(node.clone(), guard);
         let contests = Contests::new(kv, Arc::new(lease), watch, ending.clone(), tasks.clone());
         Self {
             contests: Arc::new(contests),
