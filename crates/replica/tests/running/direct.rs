@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use quorate_replica::Replica;
 use quorate_replica::machine::Command;
+use quorate_store::Vote;
+use quorate_types::Term;
 use tokio::time::{Instant, timeout};
 
 use crate::harness::{Group, PATIENCE, soon};
@@ -84,4 +86,40 @@ async fn a_leader_without_followers_confirms_nothing() {
     });
     assert!(replica.renew_kv_lease(LEASE, shortly()).await.is_err());
     assert!(replica.read_anywhere(shortly()).await.is_err());
+}
+
+/// The moment in which followers have saved a vote for another, and nobody has heard of it yet.
+#[tokio::test]
+async fn a_vote_for_another_ends_direct_answers_at_both_ends() {
+    for renews in [false, true] {
+        let group = Group::started(3).await;
+        all_answer_directly(&group).await;
+        let leader = group.leader().await;
+        for follower in (0..3).filter(|index| *index != leader) {
+            let store = &group.nodes[&follower].store;
+            let later = Vote {
+                term: Term(1_000),
+                committed: false,
+                ..store.log_state().vote.unwrap()
+            };
+            store.save_vote(later, Box::new(Result::unwrap));
+        }
+        for (index, node) in &group.nodes {
+            let replica = &node.replica;
+            let before = direct_answers(replica);
+            for _ in 0..20 {
+                let shortly = Instant::now() + Duration::from_millis(50);
+                // A round may still confirm it: Raft itself knows nothing of that vote.
+                let _ = match renews {
+                    true => replica.renew_kv_lease(LEASE, shortly).await.map(drop),
+                    false => replica.read_anywhere(shortly).await.map(drop),
+                };
+            }
+            assert_eq!(
+                direct_answers(replica),
+                before,
+                "replica {index}, renews: {renews}"
+            );
+        }
+    }
 }

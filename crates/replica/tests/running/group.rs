@@ -147,6 +147,11 @@ async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
         assert!(image.describe_database(&name).is_ok(), "round {round}");
         let change = group.replica(next).status().last_change.unwrap();
         println!("{change:?}");
+        let reason = format!("{:?}", change.reason).to_lowercase();
+        let counter = format!("quorate_leader_changes_total{{reason=\"{reason}\"}} ");
+        let metrics = group.replica(next).metrics_text();
+        let count = metrics.lines().find_map(|line| line.strip_prefix(&counter));
+        assert!(count.is_some_and(|count| count != "0"), "{metrics}");
         group.start(leader).await;
         group.replica(leader).ready().await.unwrap();
     }

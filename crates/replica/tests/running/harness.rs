@@ -13,7 +13,7 @@ use std::time::Duration;
 use quorate_host::{BoxFuture, Clock, Listener, Network, Stream, SystemClock, Tcp};
 use quorate_replica::machine::{Command, CreateDatabase};
 use quorate_replica::{Listed, Listeners, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
-use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
+use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, SnapshotId, Store};
 use quorate_types::MemberName;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -23,6 +23,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// A replica on a runtime of its own, so that it can be killed.
 pub(crate) struct Node {
     pub(crate) replica: Replica,
+    pub(crate) store: Arc<dyn Store>,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -40,6 +41,8 @@ pub(crate) struct Group {
     pub(crate) ahead_ms: Arc<AtomicU64>,
     /// How much longer the way to the others is than this machine's.
     pub(crate) way: Duration,
+    /// What the next replica that is started has received of a snapshot already.
+    pub(crate) received: Option<(SnapshotId, Vec<u8>)>,
     /// The replica of which nobody hears, and what has its liveness address.
     unheard: Option<(usize, std::net::TcpListener)>,
 }
@@ -142,6 +145,7 @@ impl Group {
             orphan_grace: None,
             ahead_ms: Arc::default(),
             way: Duration::ZERO,
+            received: None,
             unheard: None,
         }
     }
@@ -187,6 +191,7 @@ impl Group {
         let disk = self.disks[&index].clone();
         let clock = Ahead(Arc::clone(&self.ahead_ms));
         let network = Far(self.way);
+        let received = self.received.take();
         let is_unheard = self
             .unheard
             .as_ref()
@@ -204,20 +209,29 @@ impl Group {
             let liveness = Tcp.listen(&liveness_address).await.unwrap();
             let peer = Tcp.listen(&listed[index].peer_address).await.unwrap();
             let store: Arc<dyn Store> = Arc::new(MemoryStore::open(&disk, MemoryLatency::default()).unwrap());
+            if let Some((id, bytes)) = received {
+                let mut inbox = store.receive_snapshot(id).await.unwrap();
+                for piece in bytes.chunks(64 * 1_024) {
+                    inbox.write(inbox.offset(), piece.to_vec().into()).await.unwrap();
+                }
+            }
             let surroundings = Surroundings {
                 network: Arc::new(network),
                 clock: Arc::new(clock),
             };
-            Replica::start(
-                config.checked().unwrap(),
-                store,
-                Listeners { liveness, peer },
-                surroundings,
-            )
-            .await
+            let (config, listeners) = (config.checked().unwrap(), Listeners { liveness, peer });
+            let replica = Replica::start(config, Arc::clone(&store), listeners, surroundings).await;
+            (replica, store)
         });
-        let replica = start.await.unwrap();
-        self.nodes.insert(index, Node { replica, runtime });
+        let (replica, store) = start.await.unwrap();
+        self.nodes.insert(
+            index,
+            Node {
+                replica,
+                store,
+                runtime,
+            },
+        );
     }
 
     /// Starts one more replica, which joins as a learner; gives its index.
@@ -235,23 +249,14 @@ impl Group {
         // Runtimes do not let async code wait for the end of another one.
         let end = std::thread::spawn(move || node.runtime.shutdown_timeout(PATIENCE));
         end.join().unwrap();
-        drop(node.replica);
+        drop((node.replica, node.store));
         self.disks[&index].crash();
     }
 
     /// The one that serves as the leader, once there is one.
     pub(crate) async fn leader(&self) -> usize {
-        let serving = async {
-            loop {
-                for (index, node) in &self.nodes {
-                    if node.replica.leadership().borrow().serving {
-                        return *index;
-                    }
-                }
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        timeout(PATIENCE, serving).await.expect("a leader")
+        let serves = |index: &usize| self.replica(*index).leadership().borrow().serving;
+        until("a leader", || self.nodes.keys().copied().find(serves)).await
     }
 
     pub(crate) fn replica(&self, index: usize) -> &Replica {
@@ -273,6 +278,19 @@ impl Drop for Group {
             node.runtime.shutdown_background();
         }
     }
+}
+
+/// Looks until there is `what`.
+pub(crate) async fn until<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
+    let looking = async {
+        loop {
+            match look() {
+                Some(found) => return found,
+                None => sleep(Duration::from_millis(1)).await,
+            }
+        }
+    };
+    timeout(PATIENCE, looking).await.expect(what)
 }
 
 pub(crate) fn soon() -> Instant {

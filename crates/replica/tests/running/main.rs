@@ -3,6 +3,7 @@
 //! One program for all: each would compile openraft and the replica anew, a minute's work every time.
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod behind;
 mod direct;
 mod forward;
 mod group;

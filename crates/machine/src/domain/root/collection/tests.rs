@@ -118,6 +118,21 @@ fn sizes_are_checked() {
 }
 
 #[test]
+fn a_full_catalog_takes_no_collection_and_no_partition_until_one_is_dropped() {
+    let mut log = Log::new();
+    for number in 0..COLLECTIONS_MAX {
+        assert!(log.apply(&create(&format!("c{number}"))).is_ok(), "{number}");
+    }
+    assert_eq!(log.apply(&create("more")), Err(Refusal::CollectionLimit));
+    assert_eq!(
+        log.apply(&create_partition("c0", "p")),
+        Err(Refusal::CapacityLimit)
+    );
+    assert!(log.apply(&drop("c1")).is_ok());
+    assert!(log.apply(&create("more")).is_ok());
+}
+
+#[test]
 fn a_partition_key_brings_its_partitions() {
     let mut log = Log::new();
     let keyed = create_with("k", |create| create.schema = keyed_schema());
