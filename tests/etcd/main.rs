@@ -31,6 +31,7 @@ mod script;
 mod servers;
 mod side;
 mod tls;
+mod tools;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -100,6 +101,9 @@ fn main() -> ExitCode {
     }
     trials.push(trial("tls".to_owned(), obstacle(None), |programs| {
         blocking(async move { tls::run(&programs).await })
+    }));
+    trials.push(trial("tools".to_owned(), obstacle(None), |programs| {
+        blocking(async move { Box::pin(tools::run(&programs)).await })
     }));
     for seed in seeds {
         trials.push(trial(format!("random_{seed}"), obstacle(None), move |programs| {

@@ -118,6 +118,16 @@ impl Cluster {
         }
     }
 
+    /// Starts one more, which joins as a learner; gives its number.
+    pub(crate) async fn join(&mut self) -> usize {
+        let number = self.listed.len();
+        self.listed.push(self.network.listed(&format!("r{number}")).await);
+        self.disks.push(MemoryDisk::default());
+        let coordinator = self.builder(number).joins(true).start().await.unwrap();
+        self.running.push(Some(coordinator));
+        number
+    }
+
     pub(crate) async fn start_one(&mut self, number: usize) {
         let coordinator = self.builder(number).start().await.unwrap();
         self.running[number] = Some(coordinator);

@@ -8,8 +8,8 @@ use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{
-    AlarmRequest, HashKvRequest, Member, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
-    MoveLeaderRequest, PutRequest, SnapshotRequest, StatusRequest,
+    AlarmRequest, HashKvRequest, Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest,
+    MemberRemoveRequest, MoveLeaderRequest, PutRequest, SnapshotRequest, StatusRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -158,6 +158,36 @@ async fn the_lead_moves_on_the_leaders_word_alone() {
         (cluster.leader().await == follower).then_some(())
     })
     .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_is_added_and_promoted_on_a_followers_word() {
+    let mut cluster = Cluster::start(3).await;
+    let members = ClusterClient::new(cluster.channel(cluster.follower().await));
+    let number = cluster.join().await;
+    let add = MemberAddRequest {
+        peer_ur_ls: vec![format!("http://{}", cluster.listed[number].peer_address)],
+        is_learner: true,
+    };
+    let learner = until("it has joined", || async {
+        members
+            .clone()
+            .member_add(add.clone())
+            .await
+            .ok()?
+            .into_inner()
+            .member
+    })
+    .await;
+    assert_eq!((learner.name.as_str(), learner.is_learner), ("r3", true));
+    let promote = MemberPromoteRequest { id: learner.id };
+    let promoted = until("it has caught up", || async {
+        members.clone().member_promote(promote).await.ok()
+    })
+    .await;
+    let all = promoted.into_inner().members;
+    assert_eq!(all.iter().filter(|member| !member.is_learner).count(), 4);
     cluster.stop().await;
 }
 

@@ -238,11 +238,32 @@ impl Teller {
         }
         call!(self, compact(5, None));
         if let Some(mut watch) = open!(self, watch("a", Some(from_the_start()))) {
-            for _ in ["created", "canceled"] {
-                let ended = timeout(PATIENCE, watch.message()).await;
-                self.note("message()", &ended);
+            for what in ["created", "canceled"] {
+                self.message(&mut watch, what).await;
             }
         }
+        let named = || {
+            WatchOptions::new()
+                .with_watch_id(7)
+                .with_fragment()
+                .with_progress_notify()
+        };
+        if let Some(mut watch) = open!(self, watch("q", Some(named()))) {
+            self.message(&mut watch, "created").await;
+            call!(self, put("q", "1", None));
+            self.events(&mut watch, 1).await;
+            let asked = timeout(PATIENCE, watch.request_progress()).await;
+            self.note("request_progress()", &asked);
+            self.message(&mut watch, "progress").await;
+            let asked = timeout(PATIENCE, watch.cancel(7)).await;
+            self.note("cancel(7)", &asked);
+            self.message(&mut watch, "canceled").await;
+        }
+    }
+
+    async fn message(&mut self, watch: &mut WatchStream, what: &str) {
+        let message = timeout(PATIENCE, watch.message()).await;
+        self.note(what, &message);
     }
 
     /// Notes so many events, however they are packed.
@@ -378,6 +399,10 @@ impl Teller {
         call!(self, member_remove(404));
         call!(self, member_promote(404));
         call!(self, member_update(404, vec!["http://127.0.0.1:1".to_owned()]));
+        call!(self, member_add(["nonsense"], None));
+        call!(self, hash_kv(404));
         call!(self, defragment());
+        // Nothing was written, so no member can be behind.
+        call!(self, get("a", Some(GetOptions::new().with_serializable())));
     }
 }

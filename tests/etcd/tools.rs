@@ -1,0 +1,77 @@
+//! What deploy/migrating-from-etcd.md promises of etcd's own tools: mirrors in both directions, and backups.
+//!
+//! Left out on purpose: a mirror whose destination dies.
+
+use std::path::Path;
+
+use tokio::process::Command;
+use tokio::time::sleep;
+
+use crate::answer::Answer;
+use crate::ctl::Ctl;
+use crate::servers::{LOOK_EVERY, Servers};
+
+pub(crate) async fn run(programs: &Path) -> Result<(), String> {
+    let servers = Servers::start(programs).await?;
+    let (etcd, quorate) = (&servers.etcd()[0], &servers.other()[0]);
+    mirror(programs, etcd, quorate, "there").await?;
+    mirror(programs, quorate, etcd, "back").await?;
+    backup(&Ctl::new(programs, quorate)).await
+}
+
+/// What was there before a mirror began arrives, and so does what changes while it runs.
+async fn mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(), String> {
+    let (source, copy) = (Ctl::new(programs, from), Ctl::new(programs, to));
+    for line in [format!("put {name}/stays 1"), format!("put {name}/goes 2")] {
+        call(&source, &line).await?;
+    }
+    let arguments = ["make-mirror".to_owned(), to.to_owned()];
+    // It is killed when it is dropped, and after the patience of any call, which bounds all of this.
+    let mirroring = source.run(&arguments, "");
+    let changing = async {
+        same(&source, &copy).await?;
+        for line in [format!("del {name}/goes"), format!("put {name}/new 3")] {
+            call(&source, &line).await?;
+        }
+        same(&source, &copy).await
+    };
+    tokio::select! {
+        ended = mirroring => Err(format!("{name}: the copy differs, and the mirror has ended: {ended:?}")),
+        changed = changing => changed,
+    }
+}
+
+/// Waits until both have the same keys and values.
+async fn same(source: &Ctl, copy: &Ctl) -> Result<(), String> {
+    const ALL: &str = "get --from-key !";
+    let want = call(source, ALL).await?.print();
+    while call(copy, ALL).await?.print() != want {
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+async fn backup(quorate: &Ctl) -> Result<(), String> {
+    let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let file = directory.path().join("backup");
+    let save = ["snapshot", "save", &file.to_string_lossy()].map(str::to_owned);
+    succeeded(quorate.run(&save, "").await)?;
+    let mut inspect = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let inspected = inspect.args(["snapshot", "inspect"]).arg(&file).output().await;
+    match inspected.map_err(|error| error.to_string())? {
+        inspected if inspected.status.success() => Ok(()),
+        inspected => Err(format!("etcdctl's file is no backup: {inspected:?}")),
+    }
+}
+
+async fn call(ctl: &Ctl, line: &str) -> Result<Answer, String> {
+    let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    succeeded(ctl.run(&arguments, "").await)
+}
+
+fn succeeded(answer: Answer) -> Result<Answer, String> {
+    match answer.says("exit", "0") {
+        true => Ok(answer),
+        false => Err(format!("etcdctl failed: {answer:?}")),
+    }
+}
