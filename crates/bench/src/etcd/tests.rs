@@ -1,6 +1,7 @@
 //! Rounds against a real etcd. Its binary is not part of the project: `QUORATE_ETCD_BIN` names the directory where one is, or this is skipped;
 //! `QUORATE_REQUIRE_ETCD=1` turns that into a failure.
 
+use std::io::{Write, stderr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,7 +15,12 @@ fn program() -> Option<PathBuf> {
     let Some(directory) = std::env::var_os("QUORATE_ETCD_BIN").map(PathBuf::from) else {
         let is_required = std::env::var_os("QUORATE_REQUIRE_ETCD").is_some_and(|value| value == "1");
         assert!(!is_required, "QUORATE_ETCD_BIN names no directory with an etcd");
-        eprintln!("skipped: QUORATE_ETCD_BIN names no directory with an etcd");
+        // What `eprintln!` says in a test that passes is not shown.
+        writeln!(
+            stderr(),
+            "skipped: QUORATE_ETCD_BIN names no directory with an etcd"
+        )
+        .unwrap();
         return None;
     };
     Some(directory.join("etcd"))
