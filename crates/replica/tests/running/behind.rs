@@ -1,7 +1,7 @@
 //! A follower that is far behind takes up a snapshot where it broke off.
 
-use quorate_replica::machine::{Command, KvOp, KvPut, KvTxn};
 use quorate_replica::SnapshotEvery;
+use quorate_replica::machine::{Command, KvOp, KvPut, KvTxn};
 
 use crate::harness::{Group, soon, until};
 
