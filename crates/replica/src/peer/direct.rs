@@ -4,7 +4,7 @@
 //! and one task answers. `DirectGreeting` in `peer.proto` has the format.
 //!
 //! Promises: an answer always belongs to the question, since asking takes the line and only an answer gives it back. A stranger costs 64 KiB
-//! and [`GREETING_TIMEOUT`] at most. Left out on purpose: errors, pings and flow control; a line just ends. When it is worth using
+//! and, after its first byte, [`GREETING_TIMEOUT`] at most. Left out on purpose: errors, pings and flow control; a line just ends. When it is worth using
 //! ([`crate::forward`]).
 
 use std::io;
