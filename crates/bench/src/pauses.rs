@@ -50,12 +50,20 @@ struct Shared {
     /// When a member's process ended last; 0 before.
     ended_ns: AtomicU64,
     pauses: Mutex<Vec<Pause>>,
+    /// Since when the byte waits for the disk; 0 while it does not. A nap that is not over stops whoever would ask about it, too.
+    byte_since_ns: AtomicU64,
 }
 
 impl Shared {
     fn pauses(&self) -> MutexGuard<'_, Vec<Pause>> {
         // Nothing panics while it holds the lock.
         self.pauses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the disk stands still just now.
+    fn is_paused(&self, now_ns: u64) -> bool {
+        let since_ns = self.byte_since_ns.load(Ordering::Relaxed);
+        since_ns > 0 && is_pause(since_ns, now_ns)
     }
 
     /// Does `what` until the end, and notes when it took too long.
@@ -66,9 +74,8 @@ impl Shared {
                 return;
             }
             let to_ns = now_ns();
-            let is_pause = to_ns.saturating_sub(from_ns) >= PAUSE_MS * 1_000_000;
             let mut pauses = self.pauses();
-            if is_pause && pauses.len() < PAUSES_MAX {
+            if is_pause(from_ns, to_ns) && pauses.len() < PAUSES_MAX {
                 pauses.push((from_ns, to_ns));
             }
             drop(pauses);
@@ -87,9 +94,12 @@ impl Meter {
             thread::sleep(NAP);
             Ok(())
         };
+        let noted = Arc::clone(&shared);
         let byte = move || {
-            file.write_all_at(b"q", 0)?;
-            file.sync_data()
+            noted.byte_since_ns.store(now_ns(), Ordering::Relaxed);
+            let durable = file.write_all_at(b"q", 0).and_then(|()| file.sync_data());
+            noted.byte_since_ns.store(0, Ordering::Relaxed);
+            durable
         };
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
         Ok(Self {
@@ -118,7 +128,7 @@ impl Meter {
             loop {
                 let now_ns = now_ns();
                 let ended_ns = self.shared.ended_ns.load(Ordering::Relaxed);
-                if is_at_rest(&self.shared.pauses(), ended_ns, now_ns) {
+                if !self.shared.is_paused(now_ns) && is_at_rest(&self.shared.pauses(), ended_ns, now_ns) {
                     return;
                 }
                 tokio::time::sleep(LOOK_EVERY).await;
@@ -137,6 +147,10 @@ impl Drop for Meter {
             let _ = thread.join();
         }
     }
+}
+
+fn is_pause(from_ns: u64, to_ns: u64) -> bool {
+    to_ns.saturating_sub(from_ns) >= PAUSE_MS * 1_000_000
 }
 
 fn is_at_rest(pauses: &[Pause], ended_ns: u64, now_ns: u64) -> bool {
@@ -188,6 +202,23 @@ mod tests {
                 want,
                 "{name}"
             );
+        }
+    }
+
+    #[test]
+    fn a_pause_of_the_disk_is_seen_before_it_is_over() {
+        let at = |ms: u64| ms * 1_000_000;
+        // Name, since when the byte waits, want; it is 100 ms now.
+        let cases = [
+            ("it does not wait", 0, false),
+            ("for a moment", 91, false),
+            ("for long", 90, true),
+            ("it began after the look at the clock", 101, false),
+        ];
+        for (name, since, want) in cases {
+            let shared = Shared::default();
+            shared.byte_since_ns.store(at(since), Ordering::Relaxed);
+            assert_eq!(shared.is_paused(at(100)), want, "{name}");
         }
     }
 
