@@ -49,7 +49,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("quorate-workers", &["quorate-host", "quorate-client"]),
     (
         "quorate-bench-etcd",
-        &["quorate-api", "quorate-bench", "quorate-local"],
+        &["quorate-host", "quorate-api", "quorate-bench", "quorate-local"],
     ),
     (
         "quorate",

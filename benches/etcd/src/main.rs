@@ -22,6 +22,10 @@ use quorate_bench::parts::with_causes;
 
 use crate::options::Options;
 
+/// The load generator shares its cores with the servers, and glibc's took a fifth of its time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let options = Options::parse();
     // One thread: what threads of the load generator say to one another would take time from the servers.

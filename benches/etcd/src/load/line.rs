@@ -13,7 +13,7 @@ use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderValue, Method, Request};
 use prost::Message;
 use quorate_bench::BenchError;
-use tokio::net::TcpStream;
+use quorate_host::{Network, Tcp};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
@@ -38,10 +38,8 @@ impl Line {
     ) -> Result<Self, BenchError> {
         let refused = |why: &dyn std::fmt::Display| BenchError::Etcd(format!("{address}: {why}"));
         let dialled = timeout(CONNECT_PATIENCE, async {
-            let stream = TcpStream::connect(address)
-                .await
-                .map_err(|error| refused(&error))?;
-            stream.set_nodelay(true).map_err(|error| refused(&error))?;
+            // Over this stream, small calls of one moment leave in one write, as those of Go's gRPC do; over a plain one each would by itself.
+            let stream = Tcp.dial(address).await.map_err(|error| refused(&error))?;
             let shaken = Builder::new().handshake(stream).await;
             shaken.map_err(|error| refused(&error))
         });
