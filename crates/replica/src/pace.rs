@@ -1,63 +1,78 @@
-//! When the next batch of writes leaves.
+//! When the next batch of writes leaves: for the log at a leader, for the leader at a follower. Pure: counts and moments in, a decision out.
 //!
 //! A batch costs every replica messages, a flush and a dozen changes of thread, which is as much as fifteen of its writes. So writes gather
-//! while others are under way, as bytes do by Nagle's algorithm (RFC 896).
+//! while others are under way, as bytes do by Nagle's algorithm (RFC 896). And writers who were answered together come back one by one: if
+//! the first of them left at once, the crowd would fall into many small batches.
 //!
-//! Promises: a write that is alone leaves at once, and so does a full batch. Others wait until those before them are answered, and for
-//! [`patience`] at most: over a slow disk or a long way batches still follow one another without waiting for answers. Left out on purpose: the
-//! waiting itself, how many batches may be under way, and writes that are forwarded ([`crate::forward`]).
+//! Promises: a write that is alone leaves at once, and so does a full batch. Others wait for the answers to those before them, and behind a
+//! crowd for its return, each for a bounded time: over a slow disk or a long way batches still follow one another without waiting for
+//! answers. Left out on purpose: the waiting itself ([`crate::rounds`]), and how many batches may be under way.
 
 use std::time::Duration;
 
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::rounds::CROWD;
+use crate::rounds::{CROWD, GATHER};
 
 /// How long writes wait for the answers to so many before them; tokio's timers add up to a millisecond. A crowd's answers are late for want
 /// of a processor, which further batches would make worse.
-pub(crate) fn patience(before: usize) -> Duration {
+fn patience(before: usize) -> Duration {
     Duration::from_millis(if before < CROWD { 3 } else { 10 })
 }
 
-/// See the module.
+/// How many writes are waited for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Enough {
+    /// At most, while others have no answer yet.
+    pub(crate) behind_others: usize,
+    /// At most, while nothing is under way, so that waiting leaves disks and peers idle.
+    pub(crate) behind_none: usize,
+    /// Fewer writers than this, those who wait and those who were answered, are not waited for then.
+    pub(crate) writers_min: usize,
+}
+
+/// The next batch leaves as soon as `count` writes wait, and from `until` on with fewer.
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Pace {
-    batch_max: usize,
-    next: Instant,
-    /// Writes in the last batch.
-    last: usize,
+    pub(crate) count: usize,
+    pub(crate) until: Instant,
+    /// Writes that were under way when the last batch had left; 0 once they are answered.
+    before: usize,
 }
 
 impl Pace {
-    /// For batches of so many writes at most.
-    pub(crate) fn new(batch_max: usize, now: Instant) -> Self {
+    /// Nothing is under way, and nobody is expected.
+    pub(crate) fn at_once(now: Instant) -> Self {
         Self {
-            batch_max,
-            next: now,
-            last: 0,
+            count: 1,
+            until: now,
+            before: 0,
         }
     }
 
-    /// When writes that were told to wait are to ask again, if no answer comes before.
-    pub(crate) fn next(&self) -> Instant {
-        self.next
+    /// A batch has left, and so many writes are without an answer now.
+    pub(crate) fn behind(unanswered: usize, enough: Enough, now: Instant) -> Self {
+        if unanswered == 0 {
+            return Self::at_once(now);
+        }
+        Self {
+            count: enough.behind_others,
+            until: now + patience(unanswered),
+            before: unanswered,
+        }
     }
 
-    /// Whether so many writes leave now, behind so many batches without an answer.
-    pub(crate) fn lets_go(&self, waiting: usize, under_way: usize, now: Instant) -> bool {
-        waiting > 0 && (under_way == 0 || waiting >= self.batch_max || now >= self.next)
-    }
-
-    /// A batch of so many writes leaves. The one before it counts, too: the first of a crowd to return is alone.
-    pub(crate) fn leaves(&mut self, writes: usize, now: Instant) {
-        self.next = now + patience(writes.max(self.last));
-        self.last = writes;
-    }
-
-    /// Adds to a batch that leaves what has come meanwhile, as far as it fits.
-    pub(crate) fn fill<T>(&self, batch: &mut Vec<T>, queue: &mut mpsc::Receiver<T>) {
-        let room = self.batch_max.saturating_sub(batch.len());
-        batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+    /// All have their answers, and so many others wait.
+    pub(crate) fn answered(self, waiting: usize, enough: Enough, now: Instant) -> Self {
+        let writers = waiting + self.before;
+        if self.before < CROWD || writers < enough.writers_min {
+            return Self::at_once(now);
+        }
+        Self {
+            count: enough.behind_none.min(writers),
+            until: now + GATHER,
+            before: 0,
+        }
     }
 }
 
@@ -66,50 +81,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_stays_in_its_order() {
-        let (sender, mut queue) = mpsc::channel(8);
-        for write in 2..=5 {
-            sender.try_send(write).unwrap();
-        }
-        let pace = Pace::new(3, Instant::now());
-        let (mut first, mut second) = (vec![1], Vec::new());
-        pace.fill(&mut first, &mut queue);
-        pace.fill(&mut second, &mut queue);
-        assert_eq!((first, second), (vec![1, 2, 3], vec![4, 5]));
-    }
-
-    #[test]
-    fn writes_gather_only_behind_others_and_not_for_long() {
-        let (soon, late) = (patience(1) / 2, patience(1));
-        // Writes that wait, batches under way, time since the last one left.
-        for (name, waiting, under_way, after, want) in [
-            ("nothing waits", 0, 0, late, false),
-            ("the one before is answered", 1, 0, Duration::ZERO, true),
-            ("behind another", 1, 1, soon, false),
-            ("almost full", 9, 1, soon, false),
-            ("full", 10, 1, soon, true),
-            ("the answer takes long", 1, 1, late, true),
-            ("many answers take long", 1, 50, late, true),
-        ] {
-            let began = Instant::now();
-            let mut pace = Pace::new(10, began);
-            pace.leaves(1, began);
-            assert_eq!(pace.lets_go(waiting, under_way, began + after), want, "{name}");
-        }
-    }
-
-    #[test]
-    fn a_crowd_is_waited_for_longer_and_soon_forgotten() {
+    fn how_many_are_waited_for_and_how_long() {
         let now = Instant::now();
-        let mut pace = Pace::new(100, now);
-        for (name, writes, want_ms) in [
-            ("a few", 7, 3),
-            ("a crowd", 8, 10),
-            ("the first to return", 1, 10),
-            ("alone again", 1, 3),
+        let enough = Enough {
+            behind_others: 100,
+            behind_none: 30,
+            writers_min: 10,
+        };
+        let behind = |unanswered| Pace::behind(unanswered, enough, now);
+        let answered = |pace: Pace, waiting| pace.answered(waiting, enough, now);
+        // Writes, and milliseconds.
+        for (name, pace, want) in [
+            ("alone", Pace::at_once(now), (1, 0)),
+            ("all had given up", behind(0), (1, 0)),
+            ("behind a few", behind(7), (100, 3)),
+            ("behind a crowd", behind(8), (100, 10)),
+            ("a few are not waited for", answered(behind(7), 5), (1, 0)),
+            ("nor is a crowd that is too small", answered(behind(8), 1), (1, 0)),
+            ("a crowd returns", answered(behind(10), 0), (10, 3)),
+            ("and joins those who wait", answered(behind(12), 9), (21, 3)),
+            ("a large one", answered(behind(300), 9), (30, 3)),
+            (
+                "it is waited for once",
+                answered(answered(behind(10), 0), 0),
+                (1, 0),
+            ),
         ] {
-            pace.leaves(writes, now);
-            assert_eq!((pace.next() - now).as_millis(), want_ms, "{name}");
+            assert_eq!((pace.count, (pace.until - now).as_millis()), want, "{name}");
         }
     }
 }

@@ -22,20 +22,30 @@ use quorate_host::Clock;
 use quorate_machine::{Command, Outcome, RequestId};
 use quorate_types::limits::PROPOSALS_IN_FLIGHT_MAX;
 use quorate_types::{Index, NodeId, Revision};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::leadership::Leadership;
 use crate::metrics::Metrics;
-use crate::pace::Pace;
+use crate::pace::{Enough, Pace};
 use crate::raft::types::{Applied, CommandBytes, Raft, TypeConfig};
 use crate::room::Room;
+use crate::rounds::{self, Rounds, rounds};
 use crate::unavailable::Unavailable;
 
 /// Proposals that go to Raft in one message. More concurrency than this does not make a flush cheaper.
 const BATCH_MAX: usize = 1_024;
+/// The log rests only until a batch has twice as many writes as it costs by itself. Waiting for all writers, of 64 or of 16, left the
+/// processors idle for a third to a half of the time (benches/etcd-speed.md).
+const ENOUGH: Enough = Enough {
+    behind_others: BATCH_MAX,
+    behind_none: 30,
+    writers_min: 30,
+};
+/// What there is too much of when a proposal is refused for load.
+const IN_FLIGHT: &str = "proposals in flight";
 /// Batches whose outcomes are awaited at once; a further batch waits, and with it the proposals behind it.
 const BATCHES_IN_FLIGHT_MAX: usize = 256;
 /// While nobody leads, a held proposal looks again at least this often.
@@ -55,9 +65,9 @@ pub struct Decided {
 /// Takes proposals; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
-    queue: mpsc::Sender<Queued>,
+    queue: rounds::Waiting<Queued>,
     /// For what is not held.
-    first: mpsc::Sender<Queued>,
+    first: rounds::Waiting<Queued>,
     room: Room,
     /// True while this replica leads and no majority answers it.
     isolated: watch::Receiver<bool>,
@@ -91,12 +101,12 @@ impl Proposer {
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> (Self, ProposerTask) {
-        let (queue, receiver) = mpsc::channel(PROPOSALS_IN_FLIGHT_MAX);
-        let (first, first_receiver) = mpsc::channel(PROPOSALS_IN_FLIGHT_MAX);
+        let (queue, receiver) = rounds(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
+        let (first, first_receiver) = rounds(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
         let proposer = Self {
             queue,
             first,
-            room: Room::new("proposals in flight"),
+            room: Room::new(IN_FLIGHT),
             isolated,
             clock,
             metrics,
@@ -155,18 +165,11 @@ impl Proposer {
     async fn enqueue(&self, entry: Bytes, deadline: Instant) -> Result<Decided, Unavailable> {
         let _place = self.room.admit(entry.len())?;
         let (outcome, decided) = oneshot::channel();
-        if self
-            .queue
-            .try_send(Queued {
-                entry,
-                deadline,
-                outcome,
-            })
-            .is_err()
-        {
-            // The permits bound the queue, so it is not full: its task is gone.
-            return Err(Unavailable::Stopped);
-        }
+        self.queue.join(Queued {
+            entry,
+            deadline,
+            outcome,
+        })?;
         let mut isolated = self.isolated.clone();
         let applied = tokio::select! {
             biased;
@@ -193,41 +196,38 @@ pub(crate) struct ProposerTask {
     leadership: watch::Receiver<Leadership>,
     /// False while the cluster is so new that its members have not agreed on their features.
     settled: watch::Receiver<bool>,
-    queue: mpsc::Receiver<Queued>,
-    first: mpsc::Receiver<Queued>,
+    queue: Rounds<Queued>,
+    first: Rounds<Queued>,
 }
 
 impl ProposerTask {
-    /// Proposes until `stop`; what is queued then is answered with "stopped".
+    /// Proposes until `stop`; whoever waits for an outcome then has none.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut batches = JoinSet::new();
-        let mut pace = Pace::new(BATCH_MAX, Instant::now());
-        let mut batch = Vec::new();
+        let mut unanswered = 0;
+        let mut pace = Pace::at_once(Instant::now());
         loop {
-            // While a batch gathers, further proposals stay in the queue and wake nobody.
-            let takes = batch.is_empty() && batches.len() < BATCHES_IN_FLIGHT_MAX;
+            let takes = batches.len() < BATCHES_IN_FLIGHT_MAX;
             let is_held = self.is_held();
-            tokio::select! {
-                () = sleep_until(pace.next()), if !batch.is_empty() => {}
-                received = self.queue.recv_many(&mut batch, BATCH_MAX), if takes && !is_held => {
-                    if received == 0 {
-                        break;
+            let batch = tokio::select! {
+                batch = self.queue.gathered(pace.count, pace.until, BATCH_MAX), if takes && !is_held => batch,
+                batch = self.first.gathered(1, pace.until, BATCH_MAX), if takes => batch,
+                Ok(()) = self.settled.changed(), if is_held => continue,
+                Ok(()) = self.leadership.changed(), if is_held => continue,
+                Some(answered) = batches.join_next() => {
+                    // A task that has panicked does not say how many it had; the count is right again when none is left.
+                    unanswered -= answered.unwrap_or(0);
+                    if batches.is_empty() {
+                        unanswered = 0;
+                        pace = pace.answered(self.queue.count(), ENOUGH, Instant::now());
                     }
+                    continue;
                 }
-                Some(first) = self.first.recv(), if takes => batch.push(first),
-                Ok(()) = self.settled.changed(), if is_held => {}
-                Ok(()) = self.leadership.changed(), if is_held => {}
-                Some(_) = batches.join_next() => {}
                 () = stop.cancelled() => break,
-            }
-            if !pace.lets_go(batch.len(), batches.len(), Instant::now()) {
-                continue;
-            }
-            let mut batch = std::mem::take(&mut batch);
-            if !self.is_held() {
-                pace.fill(&mut batch, &mut self.queue);
-            }
-            pace.leaves(batch.len(), Instant::now());
+            };
+            let writes = batch.len();
+            unanswered += writes;
+            pace = Pace::behind(unanswered, ENOUGH, Instant::now());
             // Submitting here, one batch after the other, keeps the order of arrival; only the waiting is spread.
             let waiting = Waiting {
                 me: self.me,
@@ -238,6 +238,7 @@ impl ProposerTask {
             batches.spawn(async move {
                 let held = waiting.answers(batch, submitted).await;
                 waiting.hold(held).await;
+                writes
             });
         }
         batches.shutdown().await;

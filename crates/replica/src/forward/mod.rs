@@ -16,7 +16,6 @@
 //! answer. Leadership, which only ever comes from [`crate::leadership`]: what a replica says that it does not lead is no
 //! news of who does.
 
-mod gather;
 mod leases;
 mod ledger;
 mod line;

@@ -1,6 +1,6 @@
 //! The writes that travel to the leader.
 //!
-//! Promises: a write that is alone leaves at once, and others together ([`super::gather`]).
+//! Promises: a write that is alone leaves at once, and others together ([`crate::pace`]).
 //! When another replica leads, or the connection breaks, every write without an answer is told so at once. Left out on
 //! purpose: sending again; whoever waits for the answer decides that ([`super::verdict`]).
 
@@ -14,18 +14,24 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::gather::Gather;
 use super::line::{Line, Over};
 use super::verdict::Attempt;
 use crate::leadership::Leadership;
+use crate::pace::{Enough, Pace};
 use crate::peer::client::{Peer, Peers};
 use crate::peer::forwarded::PROPOSALS_PER_MESSAGE_MAX;
-use crate::rounds::{Rounds, Waiting, rounds};
+use crate::rounds::{CROWD, Rounds, Waiting, rounds};
 use crate::unavailable::Unavailable;
 
 /// Messages that wait for answers at once. Further writes gather into fewer, larger ones: a message costs far more than a write, at both
 /// ends, and what gathers is appended and flushed together.
 const MESSAGES_UNDER_WAY_MAX: usize = 4;
+/// With more in a message, a write is hardly any cheaper.
+const ENOUGH: Enough = Enough {
+    behind_others: 64,
+    behind_none: 64,
+    writers_min: CROWD,
+};
 
 /// Sends writes to the leader; cheap to clone.
 #[derive(Clone)]
@@ -100,7 +106,7 @@ impl Writes {
 impl WritesTask {
     /// Sends until `stop`; whoever waits for an answer then has none.
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut gather = Gather::nothing(Instant::now());
+        let mut pace = Pace::at_once(Instant::now());
         loop {
             let takes = self.under_way() < MESSAGES_UNDER_WAY_MAX;
             tokio::select! {
@@ -108,13 +114,13 @@ impl WritesTask {
                 () = stop.cancelled() => break,
                 heard = hear(&mut self.line) => if let Err(over) = heard {
                     self.hang_up(over);
-                    gather = Gather::nothing(Instant::now());
+                    pace = Pace::at_once(Instant::now());
                 } else if self.under_way() == 0 {
-                    gather = gather.answered(self.queue.count(), Instant::now());
+                    pace = pace.answered(self.queue.count(), ENOUGH, Instant::now());
                 },
-                queued = self.queue.gathered(gather.count, gather.until, PROPOSALS_PER_MESSAGE_MAX), if takes => {
+                queued = self.queue.gathered(pace.count, pace.until, PROPOSALS_PER_MESSAGE_MAX), if takes => {
                     self.send(queued);
-                    gather = Gather::behind(self.line.as_ref().map_or(0, Line::unanswered), Instant::now());
+                    pace = Pace::behind(self.line.as_ref().map_or(0, Line::unanswered), ENOUGH, Instant::now());
                 }
             }
         }
