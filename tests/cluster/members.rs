@@ -1,7 +1,9 @@
-//! Replicas that join, are promoted, removed and replaced, while clients work: no call fails.
+//! Replicas that join, are promoted, moved, removed and replaced, while clients work: no call fails.
 
 use std::process::Output;
 
+use quorate_api::etcdserverpb::MemberUpdateRequest;
+use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_client::v1;
 use quorate_local::{Process, State};
 
@@ -127,6 +129,29 @@ async fn from_three_to_five_and_back_by_others() {
         .unwrap();
     process.start().unwrap();
     removed(process).await;
+    cluster.verdict_without_failures(load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_replica_gets_another_name_by_etcds_member_update() {
+    let cluster = Running::start(3).await;
+    let load = cluster.load("move").await;
+    let asked = format!("http://{}", cluster.followers().await[0].client_address());
+    let mut etcd = ClusterClient::connect(asked).await.unwrap();
+    // There and back: the verdict looks for each replica under its first name.
+    for host in ["localhost", "127.0.0.1"] {
+        let url = |address: String| format!("http://{host}:{}", address.rsplit_once(':').unwrap().1);
+        for process in cluster.processes() {
+            let id = process.node().0;
+            let peer_ur_ls = vec![url(process.peer_address())];
+            let request = MemberUpdateRequest { id, peer_ur_ls };
+            let members = etcd.member_update(request).await.unwrap().into_inner().members;
+            let member = members.iter().find(|member| member.id == id).unwrap();
+            assert_eq!(member.peer_ur_ls, [url(process.peer_address())]);
+            assert_eq!(member.client_ur_ls, [url(process.client_address())]);
+            load.progress(100, LONG).await.unwrap();
+        }
+    }
     cluster.verdict_without_failures(load).await;
 }
 

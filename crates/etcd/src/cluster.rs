@@ -3,8 +3,6 @@
 //! A change is made at the leader, wherever it is asked for; an answer lists the members after it. One at a time as etcd's
 //! clients change them, members may vote in even numbers for a while, which `quorate member` has to be forced to.
 
-use std::collections::BTreeSet;
-
 use quorate_api::etcdserverpb::cluster_server;
 use quorate_api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
@@ -104,8 +102,9 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         self.require(&shown, KvNeed::Root, deadline).await?;
         let roster = self.now(deadline).await?;
         let id = member::known(request.id, &roster).map_err(error::declined)?;
-        let addresses: BTreeSet<String> = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
-        member::update(id, &addresses, &roster).map_err(error::declined)?;
+        let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
+        let change = member::update(id, addresses, &roster).map_err(error::declined)?;
+        let roster = self.change(change, deadline).await?;
         Ok(Response::new(MemberUpdateResponse {
             header: Some(self.header()),
             members: member::listed(&roster, self.scheme),

@@ -155,11 +155,14 @@ async fn what_fits_no_member_is_refused_in_etcds_words() {
     assert_eq!(updated.into_inner().members, members(&[1, 2, 3], &[4]));
     let taken = error(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
     assert_eq!(told(update(&service, 4, &["http://r1:2380"]).await), taken);
-    let (code, text) = told(update(&service, 4, &["http://new:2380"]).await);
+    let (code, text) = told(update(&service, 4, &["http://new:2380", "http://other:2380"]).await);
     assert_eq!(code, Code::Unimplemented);
-    assert!(text.contains("does not change"), "{text}");
+    assert!(text.contains("one peer URL"), "{text}");
     let listed = list(&service, true).await.expect("a list").into_inner();
     assert_eq!(listed.members, members(&[1, 2, 3], &[4]), "nothing was done");
+
+    let moved = update(&service, 4, &["http://new:2380"]).await.expect("moved");
+    assert_eq!(moved.into_inner().members[3].peer_ur_ls, ["http://new:2380"]);
 }
 
 #[tokio::test]

@@ -56,11 +56,8 @@ pub(crate) fn declined(declined: Declined) -> Status {
             "etcdserver: nobody leads, so a snapshot might lack what was acknowledged; wait for a leader, or see quorate \
              recover when a majority is lost for good"
         }
-        Declined::AddressFixed => {
-            return Status::unimplemented(
-                "etcdserver: the address of a member does not change; start a replica at the new one, promote it when \
-                 it has joined, and remove this member",
-            );
+        Declined::SeveralPeerUrls => {
+            return Status::unimplemented("etcdserver: a member has one peer URL; give only one");
         }
         Declined::AlarmsNotRaised => {
             return Status::unimplemented("etcdserver: alarms are not raised by clients");
@@ -89,7 +86,10 @@ pub(crate) fn member(error: &MemberError) -> Status {
             "etcdserver: re-configuration failed due to not enough started members"
         }
         // etcd knows no such bounds.
-        MemberError::TooMany { .. } | MemberError::Even { .. } | MemberError::RunsAlready { .. } => {
+        MemberError::TooMany { .. }
+        | MemberError::Even { .. }
+        | MemberError::RunsAlready { .. }
+        | MemberError::Address(_) => {
             return Status::failed_precondition(format!("{ETCD}{error}"));
         }
     };

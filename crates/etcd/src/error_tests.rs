@@ -145,7 +145,7 @@ fn what_is_declined() {
     for (what, code, hint) in [
         (Declined::MemberNotJoined, precondition, "quorate serve --join"),
         (Declined::NoSnapshot, precondition, "quorate recover"),
-        (Declined::AddressFixed, Code::Unimplemented, "remove this member"),
+        (Declined::SeveralPeerUrls, Code::Unimplemented, "give only one"),
     ] {
         let status = declined(what);
         assert_eq!(status.code(), code, "{what:?}");

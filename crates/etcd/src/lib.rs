@@ -35,8 +35,8 @@
 //! - A call without a leader is held and then answered "no leader"; etcd says "request timed out" of most of them.
 //! - A member is not added before it is started: a replica that is started with an empty directory joins by itself, as a
 //!   learner. `MemberAdd` then confirms it, or promotes it when it is to vote; of a replica that has not joined it says
-//!   what to do. The addresses of a member never change (`MemberUpdate`). Names are there from the first moment, and a
-//!   member has one peer URL.
+//!   what to do. Names are there from the first moment, and a member has one peer URL; `MemberUpdate` takes its client URL
+//!   along to the new host, and is refused when no majority would answer afterwards.
 //! - At most seven members vote; there is no bound on learners. A learner answers every call.
 //! - `MoveLeader` to a member that does not take over at once ends with another leader and "leader transfer took too long";
 //!   in etcd the old leader goes on.

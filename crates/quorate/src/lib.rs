@@ -57,8 +57,8 @@ pub use quorate_etcd::{LeasePolicy, LeasePolicyError};
 pub use quorate_host::{Clock, Network, SystemClock, Tcp};
 pub use quorate_replica::{
     AutoCompaction, ChangeReason, ConfigError, Fault, Leader, LeaderChange, Leadership, Listed, MemberChange,
-    MemberError, Profile, Readiness, Replica, Role, SnapshotEvery, Status, Unavailable, UnknownProfile,
-    chain,
+    MemberError, Profile, Readiness, Relocation, Replica, Role, SnapshotEvery, Status, Unavailable,
+    UnknownProfile, chain,
 };
 pub use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, catches_panics};
 pub use quorate_tls::{ReplicaFiles as TlsFiles, TlsError};

@@ -148,6 +148,7 @@ impl Parts {
             leadership.clone(),
             proposer.clone(),
             transfers.clone(),
+            peers.network(),
         );
         work.spawn(members_task.run(stop()));
         let voucher = Voucher::new(me, raft.clone(), Arc::clone(&inner.store));

@@ -62,7 +62,7 @@ pub use failover::timeline::Step;
 pub use failover::transfer::TransferError;
 pub use fault::{Fault, chain};
 pub use leadership::{ChangeReason, Leader, LeaderChange, Leadership};
-pub use membership::{MemberChange, MemberError};
+pub use membership::{MemberChange, MemberError, Relocation};
 pub use profile::{Profile, Timing, UnknownProfile};
 pub use proposer::Decided;
 pub use raft::config::SnapshotEvery;

@@ -128,7 +128,10 @@ impl Start {
         let raft = Raft::new(
             me,
             Arc::new(config),
-            PeerNetwork(Arc::clone(&peers)),
+            PeerNetwork {
+                peers: Arc::clone(&peers),
+                members: inner.members.subscribe(),
+            },
             RaftLog::new(Arc::clone(&inner.store)),
             state,
         )

@@ -166,6 +166,7 @@ pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
         MemberError::Stopped => return not_leader(message, None),
         MemberError::Busy => return overloaded(message),
         MemberError::OutcomeUnknown => return member_outcome_unknown(),
+        MemberError::Address(_) => return Status::invalid_argument(message),
         MemberError::NotMember(_) => Reason::MemberNotFound,
         MemberError::Behind { .. } => Reason::MemberBehind,
         MemberError::Even { .. } => Reason::EvenVoters,

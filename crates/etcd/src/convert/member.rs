@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use quorate_api::etcdserverpb as pb;
-use quorate_replica::MemberChange;
+use quorate_replica::{MemberChange, Relocation};
 use quorate_types::{Member, NodeId, check_address};
 
 use super::{Declined, Invalid};
@@ -124,24 +124,24 @@ pub(crate) fn known(id: u64, roster: &[(Member, bool)]) -> Result<NodeId, Declin
     find(id, roster).map(|(member, _)| member.node)
 }
 
-/// Giving a member other URLs: well, when they are those that it has.
+/// Giving a member another URL.
 pub(crate) fn update(
     node: NodeId,
-    addresses: &BTreeSet<String>,
+    mut addresses: BTreeSet<String>,
     roster: &[(Member, bool)],
-) -> Result<(), Declined> {
-    let mut named = roster
-        .iter()
-        .map(|(member, _)| member)
-        .filter(|member| addresses.contains(&member.peer_address));
-    match (named.next(), named.next()) {
-        (None, _) => Err(Declined::AddressFixed),
-        (Some(member), None) if member.node == node => match addresses.len() {
-            1 => Ok(()),
-            _ => Err(Declined::AddressFixed),
-        },
-        _ => Err(Declined::PeerUrlTaken),
+) -> Result<MemberChange, Declined> {
+    let has_one = |(other, _): &(Member, bool)| other.node != node && addresses.contains(&other.peer_address);
+    if roster.iter().any(has_one) {
+        return Err(Declined::PeerUrlTaken);
     }
+    let (Some(peer_address), None) = (addresses.pop_first(), addresses.first()) else {
+        return Err(Declined::SeveralPeerUrls);
+    };
+    Ok(MemberChange {
+        relocate: Some(Relocation { node, peer_address }),
+        force: true,
+        ..MemberChange::default()
+    })
 }
 
 fn find(id: u64, roster: &[(Member, bool)]) -> Result<&(Member, bool), Declined> {
@@ -268,6 +268,7 @@ mod tests {
             promote: promote.iter().copied().map(NodeId).collect(),
             remove: remove.iter().copied().map(NodeId).collect(),
             force: true,
+            relocate: None,
         };
         let not_found = || Err(Declined::MemberNotFound);
         let cases = [
@@ -284,16 +285,20 @@ mod tests {
     }
 
     #[test]
-    fn a_member_keeps_its_address() {
+    fn a_member_moves_to_one_address_that_is_free() {
         let roster = roster(&[1, 2, 3], &[4]);
-        let cases: Vec<(&str, &[&str], Result<(), Declined>)> = vec![
-            ("as it is", &["http://r2:2380"], Ok(())),
-            ("as it is, twice", &["http://r2:2380", "https://r2:2380"], Ok(())),
-            ("another one", &["http://r9:2380"], Err(Declined::AddressFixed)),
+        let cases: Vec<(&str, &[&str], Result<&str, Declined>)> = vec![
+            ("as it is", &["http://r2:2380"], Ok("r2:2380")),
+            (
+                "as it is, twice",
+                &["http://r2:2380", "https://r2:2380"],
+                Ok("r2:2380"),
+            ),
+            ("another one", &["http://r9:2380"], Ok("r9:2380")),
             (
                 "one more",
                 &["http://r2:2380", "http://r9:2380"],
-                Err(Declined::AddressFixed),
+                Err(Declined::SeveralPeerUrls),
             ),
             (
                 "another member's",
@@ -308,7 +313,14 @@ mod tests {
         ];
         for (case, given, want) in cases {
             let addresses = addresses(&urls(given)).expect("good URLs");
-            assert_eq!(update(NodeId(2), &addresses, &roster), want, "{case}");
+            let got = update(NodeId(2), addresses, &roster).map(|change| change.relocate);
+            let want = want.map(|address| {
+                Some(Relocation {
+                    node: NodeId(2),
+                    peer_address: address.to_owned(),
+                })
+            });
+            assert_eq!(got, want, "{case}");
         }
         assert_eq!(known(4, &roster), Ok(NodeId(4)));
         assert_eq!(known(5, &roster), Err(Declined::MemberNotFound));

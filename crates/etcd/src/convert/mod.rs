@@ -56,8 +56,8 @@ pub(crate) enum Declined {
     PeerUrlTaken,
     /// No replica has joined from this peer URL.
     MemberNotJoined,
-    /// A member's addresses do not change.
-    AddressFixed,
+    /// A member has one peer URL.
+    SeveralPeerUrls,
     /// Only the leader does this.
     NotLeader,
     /// Whoever is to lead cannot.

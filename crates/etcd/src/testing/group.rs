@@ -83,6 +83,9 @@ impl Group for Memory {
                 .retain(|(member, _)| !change.remove.contains(&member.node));
             for (member, votes) in &mut group.roster {
                 *votes |= change.promote.contains(&member.node);
+                if let Some(wish) = change.relocate.as_ref().filter(|wish| wish.node == member.node) {
+                    member.peer_address.clone_from(&wish.peer_address);
+                }
             }
             Ok(group.roster.clone())
         })

@@ -147,8 +147,22 @@ async fn ask(peer: &Peer, change: &MemberChange) -> Attempt {
             tracing::debug!(%status, "a change of members has no answer");
             Attempt::Lost
         },
-        Attempt::Said,
+        |said| Attempt::Said(said.and_then(|roster| understood(change, roster))),
     )
+}
+
+/// A leader of a version without moves passes over that part of a change, and says that all went well.
+fn understood(change: &MemberChange, roster: Roster) -> Result<Roster, MemberError> {
+    let is_elsewhere = |(member, _): &(Member, bool)| {
+        let wish = change.relocate.as_ref();
+        wish.is_some_and(|wish| wish.node == member.node && wish.peer_address != member.peer_address)
+    };
+    match roster.iter().any(is_elsewhere) {
+        true => Err(MemberError::Address(
+            "the leader's version does not move members; upgrade it first".to_owned(),
+        )),
+        false => Ok(roster),
+    }
 }
 
 /// What follows: an answer, or another attempt. `open` says, and is told, whether one of the attempts may have been carried
@@ -179,6 +193,28 @@ fn no_leader(unavailable: Unavailable) -> MemberError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_move_that_the_leader_passed_over_is_no_success() {
+        let at = |address: &str| {
+            let member = Member {
+                node: NodeId(2),
+                peer_address: address.to_owned(),
+                ..Member::default()
+            };
+            vec![(Member::default(), true), (member, true)]
+        };
+        let moves = MemberChange {
+            relocate: Some(crate::Relocation {
+                node: NodeId(2),
+                peer_address: "new:1".to_owned(),
+            }),
+            ..MemberChange::default()
+        };
+        assert!(understood(&moves, at("new:1")).is_ok());
+        assert!(understood(&moves, at("old:1")).is_err());
+        assert!(understood(&MemberChange::default(), at("old:1")).is_ok());
+    }
 
     #[test]
     fn each_answer_has_its_consequence() {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use quorate_host::{Network, Stream, entropy};
 use quorate_types::{ClusterId, Member, NodeId};
 use tokio::io::AsyncReadExt;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -35,9 +36,10 @@ const ROUND_TRIPS_AFTER_BREAK: u32 = 4;
 /// Shortest and longest wait between two rounds of dialling.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
 
-/// Keeps the link to `peer` until `stop`.
+/// Keeps the link to `peer` until `stop`. When `members` have it elsewhere, a link that stands stays, and the next is dialled there.
 pub(crate) async fn keep_link(
     peer: Member,
+    members: watch::Receiver<Vec<Member>>,
     me: Identity,
     network: Arc<dyn Network>,
     board: Arc<Board>,
@@ -45,6 +47,7 @@ pub(crate) async fn keep_link(
 ) {
     let mut link = Link {
         peer,
+        members,
         me,
         network,
         board,
@@ -58,6 +61,7 @@ pub(crate) async fn keep_link(
 
 struct Link {
     peer: Member,
+    members: watch::Receiver<Vec<Member>>,
     me: Identity,
     network: Arc<dyn Network>,
     board: Arc<Board>,
@@ -93,6 +97,7 @@ impl Link {
         {
             return true;
         }
+        self.follow();
         let Ok(Ok(addresses)) =
             timeout(DIAL_TIMEOUT, self.network.resolve(&self.peer.liveness_address)).await
         else {
@@ -104,6 +109,14 @@ impl Link {
             }
         }
         false
+    }
+
+    /// Takes the peer's addresses as they are now.
+    fn follow(&mut self) {
+        let members = self.members.borrow();
+        if let Some(now) = members.iter().find(|member| member.node == self.peer.node) {
+            self.peer.clone_from(now);
+        }
     }
 
     /// Dials one address and serves the link if it stands; true when it stood.

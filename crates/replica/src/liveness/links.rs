@@ -1,7 +1,7 @@
 //! Our links to all members, as the membership has them.
 //!
-//! Promises: one link for each other member, begun and ended with its membership, and dialled anew when its address
-//! changes. When a link comes up, openraft's back-off towards that peer is cut short, because a peer that has just returned
+//! Promises: one link for each other member, begun and ended with its membership.
+//! When a link comes up, openraft's back-off towards that peer is cut short, because a peer that has just returned
 //! would otherwise be left alone for up to its longest pause; and the connection to its peers' port is opened, because two
 //! followers have nothing to say to each other until their leader dies, and a handshake would then cost time that matters.
 
@@ -34,7 +34,7 @@ impl Links {
     /// Tends the links until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
-        let mut links: BTreeMap<NodeId, (Member, CancellationToken)> = BTreeMap::new();
+        let mut links: BTreeMap<NodeId, CancellationToken> = BTreeMap::new();
         let mut up: BTreeSet<BootId> = BTreeSet::new();
         let mut signs = self.board.subscribe();
         loop {
@@ -54,12 +54,12 @@ impl Links {
     fn reconcile(
         &self,
         members: &[Member],
-        links: &mut BTreeMap<NodeId, (Member, CancellationToken)>,
+        links: &mut BTreeMap<NodeId, CancellationToken>,
         tasks: &mut JoinSet<()>,
         stop: &CancellationToken,
     ) {
-        links.retain(|_, (member, end)| {
-            let stays = members.contains(member);
+        links.retain(|node, end| {
+            let stays = members.iter().any(|member| member.node == *node);
             if !stays {
                 end.cancel();
             }
@@ -69,8 +69,9 @@ impl Links {
             links.entry(member.node).or_insert_with(|| {
                 let end = stop.child_token();
                 let (network, board) = (Arc::clone(&self.network), Arc::clone(&self.board));
-                tasks.spawn(keep_link(member.clone(), self.me, network, board, end.clone()));
-                (member.clone(), end)
+                let (peer, members) = (member.clone(), self.members.clone());
+                tasks.spawn(keep_link(peer, members, self.me, network, board, end.clone()));
+                end
             });
         }
     }

@@ -1,4 +1,4 @@
-//! Changing who is a member: admitting learners, promoting, removing, replacing.
+//! Changing who is a member: admitting learners, promoting, removing, replacing, moving.
 //!
 //! Promises:
 //! - A replica joins as a learner under a node id that no replica ever had before, and votes only once it has caught up. A
@@ -7,11 +7,11 @@
 //!   on a majority of whoever can elect. A change that a leader did not finish is finished by the next one.
 //! - A change that could leave the cluster without a majority is refused before anything is written, with the reason.
 //!
-//! What may be done is decided in [`plan`], without IO; [`task`] does it, on the leader; [`removed`] tells a replica that it
-//! is no member any more. Left out on purpose: a member's addresses. They are names, resolved at each dial; a member that
-//! moves to other names is replaced.
+//! What may be done is decided in [`plan`] and [`relocation`]; [`task`] does it, on the leader; [`removed`] tells a replica that it
+//! is no member any more. Left out on purpose: IP addresses behind a member's names, which are resolved at each dial.
 
 pub(crate) mod plan;
+pub(crate) mod relocation;
 pub(crate) mod removed;
 pub(crate) mod task;
 
@@ -61,6 +61,17 @@ pub struct MemberChange {
     pub remove: BTreeSet<NodeId>,
     /// Accept an even number of voters.
     pub force: bool,
+    /// A member that moves. It is a change of its own, made before the others.
+    pub relocate: Option<Relocation>,
+}
+
+/// Where a member is to be reached from now on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Relocation {
+    /// Who.
+    pub node: NodeId,
+    /// `host:port` of its peer protocol. Its other listeners on the old host go to the new one, and keep their ports.
+    pub peer_address: String,
 }
 
 /// Why the members are as they were, or why that is not known.
@@ -127,6 +138,9 @@ pub enum MemberError {
         /// The limit.
         max: usize,
     },
+    /// A member cannot have the address; the text says why.
+    #[error("the member stays where it is: {0}")]
+    Address(String),
     /// Too many ask at once.
     #[error("other changes of members are waiting already; try again when they are done")]
     Busy,

@@ -193,6 +193,7 @@ pub(crate) fn successor(view: &View) -> Option<MemberChange> {
             remove: BTreeSet::from([old]),
             // As many voters as before, whether odd or not.
             force: true,
+            relocate: None,
         };
         if matches!(change(view, &wish), Ok(Step::Change { .. })) {
             return Some(wish);

@@ -74,6 +74,7 @@ fn wish(promote: &[u64], remove: &[u64], force: bool) -> MemberChange {
         promote: nodes(promote),
         remove: nodes(remove),
         force,
+        relocate: None,
     }
 }
 

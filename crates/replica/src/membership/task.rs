@@ -11,6 +11,7 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
+use quorate_host::Network;
 use quorate_machine::{AllocId, Command, Reply};
 use quorate_types::{Member, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -18,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::plan::{self, Admission, Step, View};
-use super::{Applicant, MemberChange, MemberError};
+use super::{Applicant, MemberChange, MemberError, Relocation, relocation};
 use crate::failover::transfer::Transfers;
 use crate::leadership::Leadership;
 use crate::liveness::board::Board;
@@ -72,6 +73,7 @@ pub(crate) struct MembersTask {
     leadership: watch::Receiver<Leadership>,
     proposer: Proposer,
     transfers: Transfers,
+    network: Arc<dyn Network>,
     requests: mpsc::Receiver<Request>,
 }
 
@@ -83,6 +85,7 @@ impl MembersTask {
         leadership: watch::Receiver<Leadership>,
         proposer: Proposer,
         transfers: Transfers,
+        network: Arc<dyn Network>,
     ) -> (Members, Self) {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let task = Self {
@@ -92,6 +95,7 @@ impl MembersTask {
             leadership,
             proposer,
             transfers,
+            network,
             requests,
         };
         (Members(sender), task)
@@ -148,20 +152,13 @@ impl MembersTask {
 
     async fn change(&self, wish: &MemberChange) -> Result<(), MemberError> {
         self.finish().await?;
+        if let Some(wish) = &wish.relocate {
+            self.relocate(wish).await?;
+        }
         let view = self.view()?;
         match plan::change(&view, wish)? {
             Step::Nothing => Ok(()),
-            Step::HandOver => {
-                // Whoever leads then is asked next; the caller is told who that is.
-                let deadline = Instant::now() + CHANGE_TIMEOUT;
-                match self.transfers.hand_over(None, deadline).await {
-                    Ok(_) => Err(MemberError::NotLeader),
-                    Err(error) => {
-                        tracing::warn!(%error, "this leader cannot leave before another leads");
-                        Err(MemberError::OutcomeUnknown)
-                    }
-                }
-            }
+            Step::HandOver => Err(self.hand_over().await),
             Step::Change { voters, forget } => {
                 tracing::info!(from = %ids(&view.voters), to = %ids(&voters), "changing the voters");
                 if voters != view.voters {
@@ -173,6 +170,33 @@ impl MembersTask {
                 }
                 tracing::info!(voters = %ids(&voters), "the members have changed");
                 Ok(())
+            }
+        }
+    }
+
+    async fn relocate(&self, wish: &Relocation) -> Result<(), MemberError> {
+        let view = self.view()?;
+        let Some(member) = relocation::moved(&view, wish)? else {
+            return Ok(());
+        };
+        let answering = relocation::answering(&view, &member, &self.network).await;
+        if relocation::step(&view, member.node, &answering)? == relocation::Step::HandOver {
+            return Err(self.hand_over().await);
+        }
+        let nodes = BTreeMap::from([(member.node, member.clone())]);
+        self.write(ChangeMembers::SetNodes(nodes)).await?;
+        tracing::info!(%member, "a member has moved");
+        Ok(())
+    }
+
+    /// Lets another lead, and gives what the caller is told: whoever leads then is asked next.
+    async fn hand_over(&self) -> MemberError {
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        match self.transfers.hand_over(None, deadline).await {
+            Ok(_) => MemberError::NotLeader,
+            Err(error) => {
+                tracing::warn!(%error, "this leader cannot leave or move before another leads");
+                MemberError::OutcomeUnknown
             }
         }
     }

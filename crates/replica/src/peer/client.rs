@@ -104,6 +104,11 @@ impl Peers {
         Ok(peer)
     }
 
+    /// The way to the peers.
+    pub(crate) fn network(&self) -> Arc<dyn Network> {
+        Arc::clone(&self.network)
+    }
+
     /// A new direct line to `member`, however long that takes.
     pub(crate) async fn direct_line(&self, member: &Member) -> std::io::Result<DirectLine> {
         let to = member.node;
@@ -195,37 +200,42 @@ impl Peer {
 
 /// Makes openraft's clients.
 #[derive(Clone)]
-pub(crate) struct PeerNetwork(pub(crate) Arc<Peers>);
+pub(crate) struct PeerNetwork {
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) members: watch::Receiver<Vec<Member>>,
+}
 
 impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     type Network = RaftClient;
 
     async fn new_client(&mut self, _target: NodeId, member: &Member) -> RaftClient {
-        let peer = self.0.get(member).map_err(|error| {
-            // Addresses were checked before the member was admitted, so this is worth a line, once per client.
-            tracing::error!(%member, %error, "the peer's address cannot be dialled");
-            Status::unavailable(error.to_string())
-        });
-        RaftClient::new(peer)
+        RaftClient::new(self.clone(), member.clone())
     }
 }
 
 /// openraft's client for one peer. It makes one for entries and one for heartbeats in each reign.
 pub(crate) struct RaftClient {
-    peer: Result<Arc<Peer>, Status>,
+    network: PeerNetwork,
+    /// As openraft knew it when it made this client.
+    member: Member,
     heartbeats: Exchange<wire::AppendRequest, wire::AppendResponse>,
 }
 
 impl RaftClient {
-    fn new(peer: Result<Arc<Peer>, Status>) -> Self {
+    fn new(network: PeerNetwork, member: Member) -> Self {
         Self {
-            peer,
+            network,
+            member,
             heartbeats: Exchange::default(),
         }
     }
 
-    fn peer(&self) -> Result<&Arc<Peer>, RpcError> {
-        self.peer.as_ref().map_err(|status| unreachable(status.clone()))
+    /// The peer where it is now: openraft keeps its clients when a member moves.
+    fn peer(&self) -> Result<Arc<Peer>, Unreachable<TypeConfig>> {
+        let members = self.network.members.borrow();
+        let now = members.iter().find(|member| member.node == self.member.node);
+        let peer = self.network.peers.get(now.unwrap_or(&self.member));
+        peer.map_err(|error| Unreachable::new(&error))
     }
 }
 
@@ -263,7 +273,6 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 false => None,
             };
             if matches!(next, Some(None)) {
-                let peer = Arc::clone(peer);
                 let mut client = peer.urgent();
                 let call = |request| async move { client.append(request).await };
                 let answer = self.heartbeats.ask(&peer, convert::to_append(first), call).await;
@@ -354,11 +363,8 @@ impl NetSnapshot<TypeConfig> for RaftClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let peer = self
-            .peer
-            .as_ref()
-            .map_err(|status| StreamingError::Unreachable(Unreachable::new(status)))?;
-        let sending = snapshot::send(peer, vote, snapshot.snapshot);
+        let peer = self.peer()?;
+        let sending = snapshot::send(&peer, vote, snapshot.snapshot);
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = sending => match sent {
@@ -419,7 +425,8 @@ mod tests {
         let last = Some(LogId::new(OLD, 90));
         let request = VoteRequest::new(candidate, last);
         peer.voted(&request, &VoteResponse::new(candidate, last, true));
-        RaftClient::new(Ok(peer))
+        let members = watch::channel(Vec::new()).1;
+        RaftClient::new(PeerNetwork { peers, members }, member)
     }
 
     /// What the client answers to entries that end at `last`: the entry up to which they match.

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate_types::{Member, MemberName, NodeId};
+use quorate_types::{Member, MemberName, NodeId, check_address};
 use tonic::Status;
 
 use super::convert::{from_member, required, to_member};
 use super::wire;
-use crate::membership::{FUTURE, MemberChange, MemberError, PRESENT};
+use crate::membership::{FUTURE, MemberChange, MemberError, PRESENT, Relocation};
 
 /// Node ids in one list at most: more than any group has members.
 const NODES_MAX: usize = 64;
@@ -21,6 +21,10 @@ pub(crate) fn to_change(change: &MemberChange) -> wire::ChangeMembersRequest {
         promote: ids(&change.promote),
         remove: ids(&change.remove),
         force: change.force,
+        relocate: change.relocate.as_ref().map(|wish| wire::Relocation {
+            node: wish.node.0,
+            peer_address: wish.peer_address.clone(),
+        }),
     }
 }
 
@@ -35,6 +39,15 @@ pub(crate) fn from_change(request: wire::ChangeMembersRequest) -> Result<MemberC
         promote: nodes(request.promote)?,
         remove: nodes(request.remove)?,
         force: request.force,
+        relocate: request.relocate.map(from_relocation).transpose()?,
+    })
+}
+
+fn from_relocation(wish: wire::Relocation) -> Result<Relocation, Status> {
+    check_address(&wish.peer_address).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    Ok(Relocation {
+        node: NodeId(wish.node),
+        peer_address: wish.peer_address,
     })
 }
 
@@ -98,6 +111,7 @@ fn to_refused(error: MemberError) -> wire::MembersRefused {
             voters: voters as u64,
             max: max as u64,
         }),
+        MemberError::Address(why) => Why::Address(why),
         MemberError::Busy => Why::Busy(blank),
         MemberError::OutcomeUnknown => Why::OutcomeUnknown(blank),
     };
@@ -132,6 +146,7 @@ fn from_refused(refused: wire::MembersRefused) -> Result<MemberError, Status> {
             voters: count(many.voters),
             max: count(many.max),
         },
+        Why::Address(why) => MemberError::Address(why),
         Why::Busy(_) => MemberError::Busy,
         Why::OutcomeUnknown(_) => MemberError::OutcomeUnknown,
     })
@@ -180,6 +195,7 @@ mod tests {
             Err(risk(FUTURE)),
             Err(MemberError::LastVoter),
             Err(MemberError::TooMany { voters: 8, max: 7 }),
+            Err(MemberError::Address("another listener has a:1".to_owned())),
             Err(MemberError::Busy),
             Err(MemberError::OutcomeUnknown),
         ];
@@ -202,11 +218,29 @@ mod tests {
             promote: nodes(promote),
             remove: nodes(remove),
             force: true,
+            relocate: None,
         };
-        for good in [change(0..0, 0..0), change(4..6, 1..2), change(0..64, 0..64)] {
+        let to = |address: &str| MemberChange {
+            relocate: Some(Relocation {
+                node: NodeId(2),
+                peer_address: address.to_owned(),
+            }),
+            ..MemberChange::default()
+        };
+        for good in [
+            change(0..0, 0..0),
+            change(4..6, 1..2),
+            change(0..64, 0..64),
+            to("a:1"),
+        ] {
             assert_eq!(from_change(to_change(&good)).expect("a change"), good);
         }
-        for bad in [change(0..65, 0..0), change(0..0, 0..65)] {
+        for bad in [
+            change(0..65, 0..0),
+            change(0..0, 0..65),
+            to(""),
+            to(&"a:1".repeat(100)),
+        ] {
             assert!(from_change(to_change(&bad)).is_err(), "{bad:?}");
         }
     }

@@ -243,6 +243,18 @@ impl Group {
         index
     }
 
+    /// Lists replica `index` on a host of its own, with the ports that it had. It listens there from its next start on.
+    pub(crate) fn list_elsewhere(&mut self, index: usize) {
+        let (host, listed) = (Host::new().host, &mut self.listed[index]);
+        for address in [
+            &mut listed.peer_address,
+            &mut listed.liveness_address,
+            &mut listed.client_address,
+        ] {
+            *address = format!("{host}:{}", address.rsplit_once(':').unwrap().1);
+        }
+    }
+
     /// Its ports are free afterwards: it may be started again at once.
     pub(crate) fn crash(&mut self, index: usize) {
         let node = self.nodes.remove(&index).unwrap();

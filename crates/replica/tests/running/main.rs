@@ -12,4 +12,5 @@ mod ids;
 mod leases;
 mod members;
 mod planning;
+mod relocation;
 mod timestamps;

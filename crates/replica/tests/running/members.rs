@@ -14,6 +14,7 @@ fn change(promote: &[NodeId], remove: &[NodeId], force: bool) -> MemberChange {
         promote: promote.iter().copied().collect(),
         remove: remove.iter().copied().collect(),
         force,
+        relocate: None,
     }
 }
 
@@ -22,12 +23,12 @@ fn ids(members: &[(Member, bool)], voting: bool) -> BTreeSet<NodeId> {
     chosen.map(|(member, _)| member.node).collect()
 }
 
-fn node(group: &Group, index: usize) -> NodeId {
+pub(crate) fn node(group: &Group, index: usize) -> NodeId {
     group.replica(index).identity().expect("part of the group").1
 }
 
 /// Waits until everybody is connected with everybody: members are changed only while enough of them can be reached.
-async fn linked(group: &Group) {
+pub(crate) async fn linked(group: &Group) {
     let linked = async {
         for node in group.nodes.values() {
             while node.replica.status().peers.iter().any(|peer| !peer.linked) {

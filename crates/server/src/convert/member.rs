@@ -17,6 +17,7 @@ pub(crate) fn change(request: v1::ChangeMembersRequest) -> Result<MemberChange, 
         promote: nodes("promote", &request.promote)?,
         remove: nodes("remove", &request.remove)?,
         force: request.force,
+        relocate: None,
     };
     if change.promote.is_empty() && change.remove.is_empty() {
         return Err(Malformed::new(
@@ -74,6 +75,7 @@ mod tests {
                     promote: nodes(promote),
                     remove: nodes(remove),
                     force: true,
+                    relocate: None,
                 })
                 .map_err(str::to_owned);
             assert_eq!(got, want, "{case}");

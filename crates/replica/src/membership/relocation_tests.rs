@@ -1,0 +1,80 @@
+//! Tables for a move.
+
+use quorate_types::{Incarnation, MemberName};
+
+use super::*;
+
+fn nodes(nodes: &[u64]) -> BTreeSet<NodeId> {
+    nodes.iter().copied().map(NodeId).collect()
+}
+
+/// Node 1 leads; node 4 does not vote, and has its clients on a network of their own.
+fn view(voters: &[u64]) -> View {
+    let member = |node: u64| Member {
+        node: NodeId(node),
+        name: MemberName::new(format!("r{node}")).expect("a good name"),
+        incarnation: Incarnation(node.into()),
+        peer_address: format!("r{node}:2380"),
+        liveness_address: format!("r{node}:2382"),
+        client_address: format!("{}:2379", ["r1", "r2", "r3", "front"][node as usize - 1]),
+    };
+    View {
+        me: NodeId(1),
+        voters: nodes(voters),
+        members: (1..=4).map(|node| (NodeId(node), member(node))).collect(),
+        ..View::default()
+    }
+}
+
+#[test]
+fn where_a_member_will_be() {
+    // Good as it stands, too long with a port of four digits.
+    let long = format!("{}:1", "a".repeat(258));
+    let cases = [
+        ("as it is", 2, "r2:2380", "stays"),
+        ("another host", 2, "new:2380", "new:2380 new:2382 new:2379"),
+        ("another port", 2, "r2:1", "r2:1 r2:2382 r2:2379"),
+        ("IPv6", 2, "[::1]:7", "[::1]:7 [::1]:2382 [::1]:2379"),
+        ("clients elsewhere", 4, "new:1", "new:1 new:2382 front:2379"),
+        ("nobody", 9, "new:2380", "no member has the node id 9"),
+        ("another's", 2, "r3:2380", "another listener has r3:2380"),
+        ("beside another", 2, "r3:1", "another listener has r3:2382"),
+        ("its own clients'", 2, "r2:2379", "another listener has r2:2379"),
+        ("the same, moved", 2, "new:2379", "another listener has new:2379"),
+        ("empty", 2, "", "it has no port"),
+        ("no host name", 2, "a\"b:1", "has a character"),
+        ("too long", 2, &long, "longer than 260 bytes"),
+    ];
+    for (case, node, peer_address, want) in cases {
+        let wish = Relocation {
+            node: NodeId(node),
+            peer_address: peer_address.to_owned(),
+        };
+        let got = match moved(&view(&[1, 2, 3]), &wish) {
+            Ok(None) => "stays".to_owned(),
+            Ok(Some(member)) => addresses(&member).map(String::as_str).join(" "),
+            Err(error) => error.to_string(),
+        };
+        assert!(got.contains(want), "{case}: {got}");
+    }
+}
+
+#[test]
+fn a_majority_must_answer_afterwards() {
+    let (write, hand_over) = (Some(Step::Write), Some(Step::HandOver));
+    let cases: [(&str, &[u64], u64, &[u64], Option<Step>); 9] = [
+        ("it is there", &[1, 2, 3], 2, &[1, 2, 3], write),
+        ("it is not there yet", &[1, 2, 3], 2, &[1, 3], write),
+        ("nor is another", &[1, 2, 3], 2, &[1], None),
+        ("it is there, another is not", &[1, 2, 3], 2, &[1, 2], write),
+        ("a learner", &[1, 2, 3], 4, &[1, 2], write),
+        ("the leader, which is there", &[1, 2, 3], 1, &[1, 2], write),
+        ("the leader, which is not", &[1, 2, 3], 1, &[2, 3], hand_over),
+        ("the only one, which is there", &[1], 1, &[1], write),
+        ("the only one, which is not", &[1], 1, &[], None),
+    ];
+    for (case, voters, node, answering, want) in cases {
+        let got = step(&view(voters), NodeId(node), &nodes(answering));
+        assert_eq!(got.ok(), want, "{case}");
+    }
+}
