@@ -278,7 +278,8 @@ fn lag(group: &Group) -> u64 {
     let metrics = group.raft.metrics();
     let metrics = metrics.borrow_watched();
     let index = |log_id: &Option<LogId>| log_id.as_ref().map_or(0, LogId::index);
-    index(&metrics.cluster_committed).saturating_sub(index(&metrics.last_applied))
+    let committed = index(&metrics.cluster_committed).max(group.observed.committed());
+    committed.saturating_sub(index(&metrics.last_applied))
 }
 
 /// Whether a replica has about all that the leader has committed.

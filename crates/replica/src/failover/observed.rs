@@ -4,6 +4,7 @@
 //! [`Board`]; a death of an earlier run says nothing about a leader that came back and was elected again.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ pub(crate) struct Observed {
     version: watch::Sender<u64>,
     /// Until then nothing is granted on another's word: see [`super::gate`].
     silent_until: Instant,
+    committed: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -48,11 +50,23 @@ impl Observed {
             state: Mutex::default(),
             version: watch::Sender::new(0),
             silent_until,
+            committed: AtomicU64::new(0),
         })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A leader says that the log is committed up to `index`. Told before [`Self::leader_runs`]: Raft learns of it only a turn later, and
+    /// meanwhile a replica that lacks everything would seem to have heard the leader and to lack nothing.
+    pub(crate) fn leader_committed(&self, index: u64) {
+        self.committed.fetch_max(index, Ordering::AcqRel);
+    }
+
+    /// The highest index of [`Self::leader_committed`].
+    pub(crate) fn committed(&self) -> u64 {
+        self.committed.load(Ordering::Acquire)
     }
 
     /// `reign` appends here, from run `boot`. Called for every append, so it is cheap when nothing changes.

@@ -458,6 +458,7 @@ fn appends(
             match convert::from_append(request) {
                 Ok(request) => {
                     if let Some(reign) = reign_of(&request.vote) {
+                        observed.leader_committed(request.leader_commit.map_or(0, |last| last.index()));
                         observed.leader_runs(reign, boot);
                     }
                     Some((request, (requests, observed, open)))

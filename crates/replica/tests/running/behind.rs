@@ -1,7 +1,8 @@
-//! A follower that is far behind takes up a snapshot where it broke off.
+//! A follower that is far behind is not ready, and takes up a snapshot where it broke off.
 
-use quorate_replica::SnapshotEvery;
-use quorate_replica::machine::{Command, KvOp, KvPut, KvTxn};
+use futures_util::future::join_all;
+use quorate_replica::machine::{AllocId, Command, KvOp, KvPut, KvTxn};
+use quorate_replica::{Readiness, SnapshotEvery};
 
 use crate::harness::{Group, soon, until};
 
@@ -58,5 +59,35 @@ async fn a_snapshot_of_several_chunks_goes_on_where_it_broke_off() {
         let got = group.replica(behind).read_anywhere(soon()).await.unwrap();
         assert_eq!(got.content_digest(), want.content_digest(), "{name}");
         assert_eq!(group.nodes[&behind].store.snapshot().unwrap().id, id, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_follower_is_not_ready_before_it_has_about_caught_up() {
+    // Three times as many as a ready replica may lack.
+    const THOUSANDS: u64 = 15;
+    for (name, entries) in [("from the log", 1_000_000), ("from a snapshot", 10_000)] {
+        let mut group = Group::new(3);
+        group.snapshot = SnapshotEvery { entries, keep: 10 };
+        for index in 0..3 {
+            group.start(index).await;
+        }
+        let leader = group.leader().await;
+        let behind = (leader + 1) % 3;
+        group.crash(behind);
+        let replica = group.replica(leader);
+        for _ in 0..THOUSANDS {
+            let write = |_| replica.propose_anywhere(Command::AllocId(AllocId { count: 1 }), soon());
+            for written in join_all((0..1_000).map(write)).await {
+                written.unwrap().0.unwrap();
+            }
+        }
+        group.start(behind).await;
+
+        let replica = group.replica(behind);
+        let is_ready = || (replica.readiness() == Readiness::Ready).then(|| replica.status().applied);
+        let applied = until("it is ready", is_ready).await;
+        let applied = applied.map_or(0, |applied| applied.0);
+        assert!(applied >= (THOUSANDS - 5) * 1_000, "{name}: ready at {applied}");
     }
 }
