@@ -59,8 +59,9 @@ def configuration(clients, queue, data, ttl, standby):
         # As in the file that Milvus comes with. Without it the root coordinator waits for ever for its quotas to stop when it is
         # asked to end (2.3.5: QuotaCenter.stop sends to somebody who was never started).
         "quotaAndLimits": {"enabled": True},
-        # As the guide says: a coordinator that is told to stop ends at once, and not after its open calls or ten seconds.
-        "grpc": {"gracefulStopTimeout": 0},
+        # As the guide says: a coordinator that is told to stop ends at once, and not after its open calls or ten seconds; and
+        # whoever calls it pauses for half a second at most.
+        "grpc": {"gracefulStopTimeout": 0, "client": {"maxBackoff": 0.5, "maxMaxAttempts": 100}},
         "indexCoord": {"enableActiveStandby": standby},
     }
     for role, port in PORTS.items():

@@ -18,8 +18,12 @@ rootCoordinator: &standby
 queryCoordinator: *standby
 dataCoordinator: *standby
 indexCoordinator: *standby
-# A coordinator that is told to stop ends at once, and its standby takes over. See README.md beside this file.
+# A coordinator that is told to stop ends at once, and its standby takes over; whoever calls it tries again soon. See README.md
+# beside this file.
 extraConfigFiles:
   user.yaml: |
     grpc:
       gracefulStopTimeout: 0
+      client:
+        maxBackoff: 0.5
+        maxMaxAttempts: 100
