@@ -262,9 +262,12 @@ async fn directories_and_ports_that_cannot_be_had() {
     let directory = tempfile::tempdir().unwrap();
     let a_file = directory.path().join("file");
     std::fs::write(&a_file, "x").unwrap();
-    let list = |client: &str| format!("a={client}/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9");
+    // Its own are opened, and those below 1024 are for root alone.
+    let ports = quorate_local::free_ports(3).unwrap();
+    let (peers, liveness) = (ports[1], ports[2]);
+    let list = |client: &str| format!("a={client}/{peers}/{liveness},b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9");
     let port_taken = list(&taken.client_address());
-    let free = list("127.0.0.1:1");
+    let free = list(&format!("127.0.0.1:{}", ports[0]));
     let (file, data) = (
         a_file.display().to_string(),
         taken.data_dir().display().to_string(),
