@@ -54,6 +54,8 @@ async fn a_snapshot_of_several_chunks_goes_on_where_it_broke_off() {
         }
         group.received = Some((id, bytes));
         group.start(behind).await;
+        // Calls are held for a leader, but not for the replica's own start.
+        until("its Raft runs", || group.replica(behind).identity()).await;
 
         let want = group.replica(leader).read(soon()).await.unwrap();
         let got = group.replica(behind).read_anywhere(soon()).await.unwrap();
