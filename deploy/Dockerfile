@@ -10,7 +10,7 @@ ARG BASE=docker.io/library/debian:bookworm-slim
 FROM ${BUILDER} AS binary
 WORKDIR /source
 COPY . .
-RUN deploy/build /quorate
+RUN cargo build --release --locked && cp target/release/quorate /quorate
 
 FROM ${BASE}
 COPY --from=binary --chmod=0755 /quorate /usr/local/bin/quorate

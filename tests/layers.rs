@@ -1,4 +1,4 @@
-//! Who may import whom. Reads `cargo metadata`; DESIGN in one table, broken by a failing test and not by a habit.
+//! Which crate may depend on which. Reads `cargo metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -79,6 +79,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     // May import anything of ours: it exists to test it.
     ("quorate-testkit", &["*"]),
     ("quorate-fuzz", &["*"]),
+    ("quorate-tests", &["*"]),
 ];
 
 /// What the pure crates must never see, not even through another crate.

@@ -26,7 +26,7 @@ async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
 
 #[test]
 fn kill_9_of_a_follower_is_not_noticed() {
-    calm(PAUSE, async || {
+    calm(PAUSE, async |stable| {
         let cluster = Running::start(3).await;
         let load = cluster.load("follower").await;
         load.progress(100, LONG).await.unwrap();
@@ -39,10 +39,10 @@ fn kill_9_of_a_follower_is_not_noticed() {
             cluster.ready(LONG).await.unwrap();
         }
         let after = cluster.ready(LONG).await.unwrap();
-        assert_eq!(
-            (after.node, after.term),
+        stable.unchanged(
             (before.node, before.term),
-            "the leader leads on"
+            (after.node, after.term),
+            "after a follower failed",
         );
         cluster.verdict_without_failures(load).await;
     });
@@ -102,7 +102,7 @@ async fn a_leader_that_hangs_is_replaced_and_wakes_up_harmless() {
 
 #[test]
 fn a_follower_that_hangs_is_not_noticed() {
-    calm(PAUSE_LAN, async || {
+    calm(PAUSE_LAN, async |stable| {
         let cluster = Running::with(3, |plan| plan.profile("lan")).await;
         let load = cluster.load("hanging").await;
         load.progress(100, LONG).await.unwrap();
@@ -114,10 +114,10 @@ fn a_follower_that_hangs_is_not_noticed() {
         follower.resume().unwrap();
         let after = cluster.ready(LONG).await.unwrap();
         load.progress(50, LONG).await.unwrap();
-        assert_eq!(
-            (after.node, after.term),
+        stable.unchanged(
             (before.node, before.term),
-            "the leader leads on"
+            (after.node, after.term),
+            "after a follower failed",
         );
         cluster.verdict_without_failures(load).await;
     });

@@ -2,7 +2,7 @@
 //!
 //! Each archive in `directories/` holds what the three replicas of a cluster had on their disks when they were stopped: snapshots, logs,
 //! identities, members; and the digest of its content. They were recorded once and are never changed: when one cannot be read any more,
-//! an upgrade would lose a user's data. `RECORD_DIRECTORIES=NAME cargo test -p quorate-cli --test cluster directories` records another,
+//! an upgrade would lose a user's data. `RECORD_DIRECTORIES=NAME cargo test -p quorate-tests --test cluster directories` records another,
 //! for a new release or a new format.
 
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ const DIGEST: &str = "content";
 const KEYS: usize = 30;
 
 fn archives() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/cluster/directories")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/directories")
 }
 
 fn tar(arguments: &[&str], archive: &Path, directory: &Path) {

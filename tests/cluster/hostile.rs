@@ -76,7 +76,7 @@ async fn send(address: &str, bytes: &[u8]) {
 
 #[test]
 fn garbage_on_every_port_while_the_cluster_serves() {
-    calm(PAUSE, async || {
+    calm(PAUSE, async |stable| {
         let cluster = Running::start(3).await;
         let before = cluster.ready(LONG).await.unwrap();
         let load = cluster.load("hostile").await;
@@ -119,10 +119,10 @@ fn garbage_on_every_port_while_the_cluster_serves() {
         }
         cluster.verdict_without_failures(load).await;
         let after = cluster.ready(LONG).await.unwrap();
-        assert_eq!(
-            (after.node, after.term),
+        stable.unchanged(
             (before.node, before.term),
-            "nobody took it for a death"
+            (after.node, after.term),
+            "after garbage on the ports",
         );
     });
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorate_local::Process;
 
-use crate::support::{PAUSE, Running, calm, ended, until};
+use crate::support::{Running, ended, until};
 use crate::worker_process::{Life, Worker, now_ns};
 use crate::worker_words::held_twice;
 use seen::Story;
@@ -71,57 +71,55 @@ async fn kill(replica: &Process) -> u64 {
     killed_ns
 }
 
-#[test]
-fn everybody_dies_in_turn_and_all_is_served_again() {
-    calm(PAUSE, async || {
-        let cluster = Running::start(3).await;
-        let mut crew = Crew::new(&cluster);
-        for name in [
-            "proxy-1", "proxy-2", "query-1", "query-2", "query-3", "data-1", "data-2", "index-1", "index-2",
-        ] {
-            crew.start(name, BRISK).await;
-        }
-        let mut story = Story::begin(&cluster).await;
-        story.whole("at first", now_ns()).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn everybody_dies_in_turn_and_all_is_served_again() {
+    let cluster = Running::start(3).await;
+    let mut crew = Crew::new(&cluster);
+    for name in [
+        "proxy-1", "proxy-2", "query-1", "query-2", "query-3", "data-1", "data-2", "index-1", "index-2",
+    ] {
+        crew.start(name, BRISK).await;
+    }
+    let mut story = Story::begin(&cluster).await;
+    story.whole("at first", now_ns()).await;
 
-        story.insert().await;
-        let killed_ns = kill(cluster.leader().await).await;
-        story.whole("the leader was killed", killed_ns).await;
+    story.insert().await;
+    let killed_ns = kill(cluster.leader().await).await;
+    story.whole("the leader was killed", killed_ns).await;
 
-        let killed_ns = crew.kill("query-1").await;
-        story.lost("query-1").await;
-        story.whole("a query node was killed", killed_ns).await;
-        crew.start("query-4", BRISK).await;
+    let killed_ns = crew.kill("query-1").await;
+    story.lost("query-1").await;
+    story.whole("a query node was killed", killed_ns).await;
+    crew.start("query-4", BRISK).await;
 
-        story.insert().await;
-        let killed_ns = crew.kill("data-1").await;
-        story.lost("data-1").await;
-        story.whole("a data node was killed", killed_ns).await;
-        crew.start("data-3", BRISK).await;
+    story.insert().await;
+    let killed_ns = crew.kill("data-1").await;
+    story.lost("data-1").await;
+    story.whole("a data node was killed", killed_ns).await;
+    crew.start("data-3", BRISK).await;
 
-        story.insert().await;
-        let killed_ns = crew.kill("index-1").await;
-        story.lost("index-1").await;
-        story.whole("an index node was killed", killed_ns).await;
+    story.insert().await;
+    let killed_ns = crew.kill("index-1").await;
+    story.lost("index-1").await;
+    story.whole("an index node was killed", killed_ns).await;
 
-        // A new node makes the balancer move things, and takes its time with them.
-        let leader = cluster.leader().await;
-        crew.start("query-5", SLOW).await;
-        story.moves_to("query-5").await;
-        let killed_ns = kill(leader).await;
-        // What was on its way arrives under the next leader, which goes on until there is nothing more to move.
-        while crew.living.get_mut("query-5").unwrap().says("took").await < killed_ns {}
-        until(async || story.is_even().await).await;
-        story
-            .whole("the leader was killed during a balance", killed_ns)
-            .await;
+    // A new node makes the balancer move things, and takes its time with them.
+    let leader = cluster.leader().await;
+    crew.start("query-5", SLOW).await;
+    story.moves_to("query-5").await;
+    let killed_ns = kill(leader).await;
+    // What was on its way arrives under the next leader, which goes on until there is nothing more to move.
+    while crew.living.get_mut("query-5").unwrap().says("took").await < killed_ns {}
+    until(async || story.is_even().await).await;
+    story
+        .whole("the leader was killed during a balance", killed_ns)
+        .await;
 
-        story.drain_without_a_gap("query-2").await;
-        story.whole("a query node was emptied", now_ns()).await;
+    story.drain_without_a_gap("query-2").await;
+    story.whole("a query node was emptied", now_ns()).await;
 
-        let lives = crew.end().await;
-        assert_eq!(held_twice(&lives), Vec::<String>::new());
-        story.rows_count_once(&lives).await;
-        story.client.close().await;
-    });
+    let lives = crew.end().await;
+    assert_eq!(held_twice(&lives), Vec::<String>::new());
+    story.rows_count_once(&lives).await;
+    story.client.close().await;
 }

@@ -7,13 +7,13 @@ use quorate_api::v1;
 use quorate_client::Client;
 use quorate_local::{Cluster, Plan, Process};
 use quorate_testkit::agree::agree;
-use quorate_testkit::calm::on_a_calm_machine;
+use quorate_testkit::calm::{LeaderCheck, with_stable_leader};
 use quorate_testkit::load::{Load, Recorded, Shape, schema};
 use quorate_types::NodeId;
 use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 /// Nothing here takes this long; a test that hangs should say so.
 pub(crate) const LONG: Duration = Duration::from_secs(90);
 
@@ -90,15 +90,15 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 /// Those of the profile `lan` for 80 ms.
 pub(crate) const PAUSE_LAN: Duration = Duration::from_millis(60);
 
-/// Runs a test in which nobody may be deposed; again when it failed while the machine stood still for `pause`.
-pub(crate) fn calm(pause: Duration, test: impl AsyncFn()) {
-    on_a_calm_machine(pause, || {
+/// Runs a test that expects a stable leader; see [`with_stable_leader`].
+pub(crate) fn calm(pause: Duration, test: impl AsyncFn(&LeaderCheck)) {
+    with_stable_leader(pause, |stable| {
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
             .unwrap()
-            .block_on(test());
+            .block_on(test(stable));
     });
 }
 

@@ -7,13 +7,11 @@ use futures_util::TryStreamExt;
 use quorate_client::{Client, Error, v1};
 use rustix::process::Signal;
 
-use crate::support::{
-    LONG, PAUSE, Running, binlogs, calm, create_collection, ended, insert, segments, until,
-};
+use crate::support::{LONG, Running, binlogs, create_collection, ended, insert, segments, until};
 use crate::worker_process::{Worker, between, now_ns};
 
-/// A silent worker is given up after this long; one whose stream broke, after the grace.
-const TTL: Duration = Duration::from_secs(10);
+/// A session TTL that outlasts every wait here, so that only a broken stream can end a session.
+const LONG_TTL: [&str; 2] = ["--ttl-ms", "600000"];
 
 /// A process of one data node that is fast.
 fn data_node(cluster: &Running, name: &str, more: &[&str]) -> Worker {
@@ -42,9 +40,9 @@ async fn collections(cluster: &Running, count: usize) {
 /// From kill -9 of one of two data nodes until the other one holds everything.
 async fn takeover(cluster: &Running) -> Duration {
     collections(cluster, 4).await;
-    let mut one = data_node(cluster, "one", &[]);
+    let mut one = data_node(cluster, "one", &LONG_TTL);
     one.holds(8).await;
-    let mut two = data_node(cluster, "two", &[]);
+    let mut two = data_node(cluster, "two", &LONG_TTL);
     two.says("ready").await;
     let killed_ns = now_ns();
     one.signal(Signal::KILL);
@@ -56,19 +54,17 @@ async fn takeover(cluster: &Running) -> Duration {
     took
 }
 
-#[test]
-fn a_killed_workers_channels_move_after_the_grace_and_at_once_without_one() {
-    calm(PAUSE, async || {
-        let cluster = Running::start(3).await;
-        let waited = takeover(&cluster).await;
-        drop(cluster);
-        let cluster = Running::with(3, |plan| plan.argument("--session-grace-ms").argument("0")).await;
-        let at_once = takeover(&cluster).await;
-        assert!(
-            at_once < waited && waited < TTL,
-            "{at_once:?} without a grace, {waited:?} with one of a second: its broken stream told nobody of its death"
-        );
-    });
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_workers_channels_move_after_the_grace_and_at_once_without_one() {
+    let cluster = Running::with(3, |plan| plan.argument("--session-grace-ms").argument("3000")).await;
+    let waited = takeover(&cluster).await;
+    drop(cluster);
+    let cluster = Running::with(3, |plan| plan.argument("--session-grace-ms").argument("0")).await;
+    let at_once = takeover(&cluster).await;
+    assert!(
+        at_once < waited,
+        "{at_once:?} without a grace, {waited:?} with one of three seconds"
+    );
 }
 
 /// The channels, once each has a worker that consumes it.

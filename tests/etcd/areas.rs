@@ -17,7 +17,7 @@ const fn area(name: &'static str) -> Area {
 impl Area {
     /// What it does, from the file of its name.
     pub(crate) fn script(&self) -> Result<String, String> {
-        let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/etcd/scripts");
+        let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("etcd/scripts");
         std::fs::read_to_string(scripts.join(self.name)).map_err(|error| format!("{}: {error}", self.name))
     }
 }

@@ -119,7 +119,7 @@ pub(crate) async fn run(of: Of, programs: &Path) -> Result<(), String> {
         .prefix("quorate-resets-")
         .tempdir()
         .map_err(text)?;
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path())
+    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path())
         .argument("--lease-orphan-grace=1s")
         .argument(format!("--lease-ttl-max-s={TTL_S}"));
     let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;

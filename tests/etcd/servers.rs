@@ -77,7 +77,10 @@ impl Servers {
 
 /// Three replicas.
 async fn quorate(directory: &Path) -> Result<Cluster, String> {
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.join("quorate"));
+    let plan = Plan::new(
+        env!("CARGO_BIN_EXE_quorate-under-test"),
+        directory.join("quorate"),
+    );
     let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
     cluster.ready(LONG).await.map_err(|error| error.to_string())?;
     for seed in cluster.seeds() {

@@ -28,7 +28,7 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
         "--tls-client-ca",
         &ca,
     ];
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path());
+    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path());
     let plan = flags.iter().fold(plan, |plan, flag| plan.argument(*flag));
     let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
     let known = ["--cacert", &ca, "--cert", &cert, "--key", &key];

@@ -56,7 +56,7 @@ async fn backup(quorate: &Ctl) -> Result<(), String> {
     let file = directory.path().join("backup");
     let save = ["snapshot", "save", &file.to_string_lossy()].map(str::to_owned);
     succeeded(quorate.run(&save, "").await)?;
-    let mut inspect = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut inspect = Command::new(env!("CARGO_BIN_EXE_quorate-under-test"));
     let inspected = inspect.args(["snapshot", "inspect"]).arg(&file).output().await;
     match inspected.map_err(|error| error.to_string())? {
         inspected if inspected.status.success() => Ok(()),

@@ -82,7 +82,7 @@ fn full_disk_of_the_leader() {
 fn killed_while_its_disk_hangs() {
     let devices = [(); 3].map(|()| Device::new(64).unwrap());
     // Timeouts so long that neither silence nor a log that does not move is noticed before the death.
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"))
+    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"))
         .argument("--profile")
         .argument("region");
     let plan = (0..3).fold(plan, |plan, host| {

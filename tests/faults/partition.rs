@@ -97,7 +97,7 @@ fn leader_in_the_minority_of_five() {
 }
 
 fn leader_in_the_majority() {
-    on_calm_group(async |group| {
+    on_calm_group(async |group, stable| {
         let leader = group.ready(&group.all()).await;
         let lonely = group.others(&[leader])[0];
         let load = group.load().await;
@@ -119,11 +119,7 @@ fn leader_in_the_majority() {
         load.progress(100, LONG).await.unwrap();
         group.verdict(load).await;
         for host in group.all() {
-            assert_eq!(
-                group.reign(host).await,
-                reign,
-                "nobody was deposed, as {host} sees it"
-            );
+            stable.unchanged(reign, group.reign(host).await, &format!("as host {host} sees it"));
         }
     });
 }
@@ -160,7 +156,7 @@ fn leader_cannot_receive() {
 
 /// Cuts one direction of a follower's links; nobody may be deposed, not even when it heals.
 fn follower_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
-    on_calm_group(async |group| {
+    on_calm_group(async |group, stable| {
         let leader = group.ready(&group.all()).await;
         let follower = group.others(&[leader])[0];
         let load = group.load().await;
@@ -174,17 +170,13 @@ fn follower_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
             .until(follower, "the follower has lost its links", unheard)
             .await;
         load.progress(400, LONG).await.unwrap();
-        assert_eq!(group.reign(leader).await, reign, "nobody was deposed");
+        stable.unchanged(reign, group.reign(leader).await, "while a follower was cut off");
         group.network().heal().unwrap();
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
         group.verdict(load).await;
         for host in group.all() {
-            assert_eq!(
-                group.reign(host).await,
-                reign,
-                "nobody was deposed, as {host} sees it"
-            );
+            stable.unchanged(reign, group.reign(host).await, &format!("as host {host} sees it"));
         }
     });
 }
@@ -203,7 +195,7 @@ fn follower_cannot_receive() {
 
 /// The leader and one follower lose sight of each other; the third sees both. The leader still has a majority.
 fn one_link_left() {
-    on_calm_group(async |group| {
+    on_calm_group(async |group, stable| {
         let leader = group.ready(&group.all()).await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
@@ -221,11 +213,7 @@ fn one_link_left() {
             .until(rest[0], "the follower has lost its link to the leader", unlinked)
             .await;
         load.progress(400, LONG).await.unwrap();
-        assert_eq!(
-            group.reign(leader).await,
-            reign,
-            "the follower that hears nothing deposes nobody"
-        );
+        stable.unchanged(reign, group.reign(leader).await, "while a follower was cut off");
         group.network().heal().unwrap();
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();

@@ -17,7 +17,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(90);
 
 /// The tests' own settings: short timeouts, so that silence is noticed soon.
 pub(crate) fn plan() -> Plan {
-    Plan::new(env!("CARGO_BIN_EXE_quorate"))
+    Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"))
         .argument("--profile")
         .argument("lan")
 }

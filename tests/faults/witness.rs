@@ -31,7 +31,7 @@ pub(crate) const TESTS: &[Test] = &[
 ///
 /// `unlinked` are the followers (0 and 1) that the rules rob of their link to the leader.
 fn living_leader(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule> + Sync) {
-    on_calm_group(async |group| {
+    on_calm_group(async |group, stable| {
         let leader = group.ready(&group.all()).await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
@@ -46,11 +46,7 @@ fn living_leader(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule
         tokio::time::sleep(Duration::from_secs(2)).await;
         load.progress(100, LONG).await.unwrap();
         for host in group.all() {
-            assert_eq!(
-                group.reign(host).await,
-                reign,
-                "nobody was deposed, as {host} sees it"
-            );
+            stable.unchanged(reign, group.reign(host).await, &format!("as host {host} sees it"));
         }
         group.network().heal().unwrap();
         for follower in &rest {
@@ -58,11 +54,7 @@ fn living_leader(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule
         }
         group.verdict(load).await;
         for host in group.all() {
-            assert_eq!(
-                group.reign(host).await,
-                reign,
-                "nor afterwards, as {host} sees it"
-            );
+            stable.unchanged(reign, group.reign(host).await, &format!("as host {host} sees it"));
         }
     });
 }

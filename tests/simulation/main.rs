@@ -18,7 +18,7 @@
 //! Each run is a process of its own (randomness of libraries outlives a run). One seed in twenty runs twice, and both must leave the same
 //! trace, byte for byte. Whether all this finds anything is tested by [`sabotage`].
 //!
-//! `QUORATE_SIM_SEED=7 cargo test -p quorate-cli --test simulation` shows one seed in full. `QUORATE_SIM_SEEDS=1..200` runs others than
+//! `QUORATE_SIM_SEED=7 cargo test -p quorate-tests --test simulation` shows one seed in full. `QUORATE_SIM_SEEDS=1..200` runs others than
 //! the usual ones, `QUORATE_SIM_SECONDS=60` longer ([`phases`]), and `QUORATE_SIM_REPORT=page.md` writes down what they did.
 //! `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
 //! Left out on purpose: disks that change what they hold, which the store's tests have, and a process that wakes up after it stood
@@ -57,7 +57,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SEED: &str = "QUORATE_SIM_SEED";
 /// The seeds to run, `first..end`.
 const SEEDS: &str = "QUORATE_SIM_SEEDS";
-const SEEDS_DEFAULT: Range<u64> = 1..21;
+/// A few for the gate, with three replicas and with five; `tests/full simulation` runs twenty.
+const SEEDS_DEFAULT: Range<u64> = 1..5;
 /// Where to write a page about what all seeds did.
 const REPORT: &str = "QUORATE_SIM_REPORT";
 /// A filter for logs, which go to standard output with the trace.

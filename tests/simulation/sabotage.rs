@@ -1,8 +1,7 @@
-//! The judges judged: bugs that are put in on purpose, and what it takes to find each.
+//! Planted bugs, and how many seeds the simulation needs to find each.
 //!
-//! Promises: each bug is looked for in one seed after another until a run fails in the way in which it must, whatever else it finds before,
-//! and one that is not found within a bound fails the test; so does a bug that no other test is named for. It writes the table in `sabotage.md` beside this file when `QUORATE_SABOTAGE_TABLE`
-//! names a file; `QUORATE_SABOTAGE` names one bug to look for alone. Needs `--features quorate-testkit/sabotage`; without it there are no bugs to put in, and nothing is run.
+//! A bug counts as found only when a run fails in the way that this bug must cause, within a bounded number of seeds.
+//! `QUORATE_SABOTAGE` names one bug to look for alone. Needs `--features quorate-testkit/sabotage`; `tests/full planted-bugs` runs it.
 
 use std::fmt::Write as _;
 use std::sync::Mutex;
@@ -16,8 +15,6 @@ use super::{SEED, THREADS, spawn};
 const SEEDS_MAX: u64 = 40;
 /// Characters of what a run said that are kept.
 const SAID_MAX: usize = 120;
-/// Where the table is written to.
-const TABLE: &str = "QUORATE_SABOTAGE_TABLE";
 
 /// How a bug was found.
 struct Found {
@@ -29,16 +26,15 @@ struct Found {
     said: Option<String>,
 }
 
-/// The unit tests that find what has no effect on a cluster of honest replicas, or what the simulated disk cannot do. Each has a test
-/// beside it which shows that it does.
-fn unit_test(bug: Bug) -> Option<&'static str> {
+/// The tests that find what random faults do not: bugs without an effect on honest replicas, damage that the simulated disk cannot do,
+/// and stale reads that need an exact order of messages (`deposed`, a whole cluster). Beside each, a test with `would_be_noticed` in its
+/// name plants the bug and shows that it is found.
+fn directed_test(bug: Bug) -> Option<&'static str> {
     match bug {
         Bug::NoWitnesses => Some("failover::witness::tests::who_may_act_and_who_runs"),
         Bug::BypassFromWire => Some("failover::gate::tests::whose_word_counts"),
-        Bug::AnswerForLater => {
-            Some("peer::answers::tests::an_answer_waits_for_those_that_name_the_same_entry")
-        }
-        Bug::VoteNotLookedAt => Some("vouch::tests::whose_vote_counts"),
+        Bug::AnswerForLater => Some("deposed::no_stale_read_when_old_acknowledgements_arrive_late"),
+        Bug::VoteNotLookedAt => Some("deposed::no_stale_read_when_followers_have_voted_for_another"),
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),
         _ => None,
     }
@@ -84,7 +80,7 @@ pub(crate) fn run() -> bool {
     let only = std::env::var(BUG).ok().filter(|only| !only.is_empty());
     let is_wanted = |bug: &Bug| only.as_deref().is_none_or(|only| only == bug.name());
     let simulated = Bug::ALL.iter().copied();
-    let simulated = simulated.filter(|bug| unit_test(*bug).is_none() && is_wanted(bug));
+    let simulated = simulated.filter(|bug| directed_test(*bug).is_none() && is_wanted(bug));
     let queue = Mutex::new(simulated);
     let found = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
@@ -106,14 +102,7 @@ pub(crate) fn run() -> bool {
         .filter(|one| one.said.is_none())
         .map(|one| one.bug.name())
         .collect();
-    let table = table(&found);
-    eprintln!("{table}");
-    if let Some(path) = std::env::var_os(TABLE)
-        && let Err(error) = std::fs::write(&path, table)
-    {
-        eprintln!("{}: {error}", path.display());
-        return false;
-    }
+    eprintln!("{}", table(&found));
     if missed.is_empty() {
         return true;
     }
@@ -171,7 +160,7 @@ fn table(found: &[Found]) -> String {
             .to_owned();
     for bug in Bug::ALL {
         let (name, says) = (bug.name(), bug.says());
-        if let Some(test) = unit_test(*bug) {
+        if let Some(test) = directed_test(*bug) {
             _ = writeln!(table, "| `{name}` | {says} | `{test}` | | | |");
         }
         for one in found.iter().filter(|one| one.bug == *bug) {

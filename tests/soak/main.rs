@@ -32,7 +32,7 @@ use schedule::Kind;
 /// Nothing takes this long; a run in which something does has found something.
 const LONG: Duration = Duration::from_secs(120);
 /// The binary under test.
-const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 /// What `cargo soak` says before its own arguments.
 const SOAK: &str = "soak";
 

@@ -16,6 +16,7 @@ use crate::report::{Outcome, Report, Setting};
 use crate::round::{self, Round};
 use crate::surroundings;
 use crate::system::System;
+use futures_util::future::LocalBoxFuture;
 
 /// A system must settle within this, and within some more for each gigabyte that a member loads when it comes back.
 const SETTLE_PATIENCE: Duration = Duration::from_secs(60);
@@ -29,7 +30,14 @@ const TELL_EVERY: u32 = 10;
 ///
 /// # Errors
 /// [`BenchError`] when nothing could be measured. Once rounds have been run, the report says why there are no more.
-pub async fn failover(options: &Options, progress: &Progress) -> Result<Report, BenchError> {
+pub fn failover<'a>(
+    options: &'a Options,
+    progress: &'a Progress,
+) -> LocalBoxFuture<'a, Result<Report, BenchError>> {
+    Box::pin(measure_failover(options, progress))
+}
+
+async fn measure_failover(options: &Options, progress: &Progress) -> Result<Report, BenchError> {
     options.check()?;
     let place = Place::new(options.directory.as_deref())?;
     let mut report = Report {

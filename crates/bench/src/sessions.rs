@@ -7,6 +7,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use quorate_local::{Cluster, Plan, Process};
 use quorate_types::limits::SESSIONS_MAX;
 use serde_json::json;
@@ -139,7 +140,17 @@ impl SessionReport {
 ///
 /// # Errors
 /// [`BenchError`].
-pub async fn sessions(options: &SessionOptions, progress: &Progress) -> Result<SessionReport, BenchError> {
+pub fn sessions<'a>(
+    options: &'a SessionOptions,
+    progress: &'a Progress,
+) -> LocalBoxFuture<'a, Result<SessionReport, BenchError>> {
+    Box::pin(measure_sessions(options, progress))
+}
+
+async fn measure_sessions(
+    options: &SessionOptions,
+    progress: &Progress,
+) -> Result<SessionReport, BenchError> {
     options.check(open_files_max())?;
     let place = Place::new(None)?;
     let load_before = surroundings::load();

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use quorate_client::Client;
 use quorate_local::{Cluster, Plan};
 use serde_json::json;
@@ -127,7 +128,14 @@ impl TimestampReport {
 ///
 /// # Errors
 /// [`BenchError`].
-pub async fn timestamps(
+pub fn timestamps<'a>(
+    options: &'a TimestampOptions,
+    progress: &'a Progress,
+) -> LocalBoxFuture<'a, Result<TimestampReport, BenchError>> {
+    Box::pin(measure_timestamps(options, progress))
+}
+
+async fn measure_timestamps(
     options: &TimestampOptions,
     progress: &Progress,
 ) -> Result<TimestampReport, BenchError> {

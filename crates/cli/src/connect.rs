@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::value_parser;
+use futures_util::FutureExt;
 use quorate_client::{Client, TlsFiles, v1};
 use quorate_types::check_address;
 use tokio::runtime::Builder;
@@ -138,7 +139,8 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Re
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime =
         runtime.map_err(|error| Failure::Failed(format!("the runtime cannot be started: {error}")))?;
-    runtime.block_on(command)
+    // Boxed, so that the runtime's code is compiled once for all commands.
+    runtime.block_on(command.boxed_local())
 }
 
 /// Waits until any replica answers, also in a group without a leader.

@@ -97,6 +97,7 @@ use quorate_api::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_api::etcdserverpb::watch_server::WatchServer;
 use quorate_api::v3electionpb::election_server::ElectionServer;
 use quorate_api::v3lockpb::lock_server::LockServer;
+use quorate_replica::Replica;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
@@ -122,8 +123,8 @@ impl Default for Settings {
 
 /// All services, over `node`, whose group has URLs of this scheme. Streams end with `ending`, and so
 /// do the tasks that they lean on, which are left to `tasks`. Must be called in a tokio runtime.
-pub fn routes<N: Group>(
-    node: N,
+pub fn routes(
+    node: Replica,
     scheme: Scheme,
     settings: &Settings,
     ending: &CancellationToken,

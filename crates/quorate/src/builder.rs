@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_etcd::LeasePolicy;
-use quorate_host::{Clock, Network, SystemClock, Tcp, memory_bytes};
+use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
 use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
 use quorate_server::{Life, Options, Server};
 use quorate_store::{DiskOptions, DiskStore, Store};
@@ -221,7 +221,12 @@ impl Builder {
     ///
     /// # Errors
     /// [`StartError`]; nothing is left behind then.
-    pub async fn start(self) -> Result<Coordinator, StartError> {
+    pub fn start(self) -> BoxFuture<'static, Result<Coordinator, StartError>> {
+        // Boxed, so that the servers are compiled here and not in each program that embeds a coordinator.
+        Box::pin(self.launch())
+    }
+
+    async fn launch(self) -> Result<Coordinator, StartError> {
         let (config, data) = self.checked()?;
         let entry = entry(&config);
         let tls = self.secured(&entry)?;

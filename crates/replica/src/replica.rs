@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_host::entropy;
+use quorate_host::{BoxFuture, entropy};
 use quorate_machine::{Command, Image, Outcome, Refusal, RequestId};
 use quorate_store::Store;
 use quorate_types::{BootId, ClusterId, Index, LogTime, Member, NodeId, Revision, Term, Timestamp};
@@ -89,7 +89,17 @@ pub struct Stale {
 
 impl Replica {
     /// Starts a replica on `store`. `config` must be [`ReplicaConfig::checked`].
-    pub async fn start(
+    pub fn start(
+        config: ReplicaConfig,
+        store: Arc<dyn Store>,
+        listeners: Listeners,
+        surroundings: Surroundings,
+    ) -> BoxFuture<'static, Self> {
+        // The body of a public `async fn` is compiled in each crate that awaits it, and this one reaches all of Raft.
+        Box::pin(Self::launch(config, store, listeners, surroundings))
+    }
+
+    async fn launch(
         config: ReplicaConfig,
         store: Arc<dyn Store>,
         listeners: Listeners,

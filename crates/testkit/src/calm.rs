@@ -1,53 +1,79 @@
-//! Tests in which nobody may be deposed, on a machine that may stand still.
+//! Tests that expect a stable leader, on a machine that may stall.
 //!
-//! Promises: when such a test fails while the processes or the disk stood still for almost as long as a follower waits
-//! for its leader, the failure says nothing about the replicas (they were right to elect another), and the test is run
-//! again, a bounded number of times. A failure on a machine that kept up is a failure at once. Left out on purpose:
-//! tests that want a leader replaced; a pause cannot make those fail.
+//! When the processes or the disk stall for as long as a follower's election timeout, the replicas are right to elect another
+//! leader. [`with_stable_leader`] repeats a test in that one case. It never catches a panic: every other failed assertion, a lost
+//! write for example, fails the test at once.
 
+use std::fmt::Debug;
 use std::io::Write;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// A machine that pauses in each of so many runs is too busy to tell anything.
+/// A machine that stalls in each of so many runs is too busy for the test.
 const RUNS_MAX: usize = 4;
 /// Between two measurements.
 const PERIOD: Duration = Duration::from_millis(5);
 
-/// Runs `test`; again when it failed while the machine stood still for `pause` or longer, four times at most.
-///
-/// `pause` is a little less than what a follower of the tested replicas waits before it stands for election.
-///
-/// # Panics
-/// As `test` does, when the machine kept up or has had its chances; and when no temporary file can be written.
-pub fn on_a_calm_machine(pause: Duration, test: impl Fn()) {
-    for run in 1.. {
-        let meter = Meter::start();
-        let result = catch_unwind(AssertUnwindSafe(&test));
-        let longest = meter.stop();
-        match result {
-            Ok(()) => return,
-            Err(panic) if longest < pause || run == RUNS_MAX => {
-                println!("the machine's longest pause was {longest:?}");
-                resume_unwind(panic)
-            }
-            Err(_) => {
-                println!("the machine stood still for {longest:?}, which is no fault of a replica: once more")
-            }
+/// Records the first leader change that a test did not expect.
+#[derive(Debug, Default)]
+pub struct LeaderCheck(OnceLock<String>);
+
+impl LeaderCheck {
+    /// Expects the leader (and term) `after` to equal the one `before`. A difference fails the test when it returns, not here, so
+    /// that the safety checks after this call still run.
+    pub fn unchanged<T: PartialEq + Debug>(&self, before: T, after: T, when: &str) {
+        if before != after {
+            self.0
+                .get_or_init(|| format!("the leader changed from {before:?} to {after:?} {when}"));
         }
     }
 }
 
-/// Measures for how long the machine, or the disk below the temporary directory, stands still.
-struct Meter {
-    stop: Arc<AtomicBool>,
+/// Runs `test`, and repeats it if its only failure was a leader change while the machine stalled for `pause` or longer.
+///
+/// `pause` is a little less than the shortest election timeout of the tested replicas.
+///
+/// # Panics
+/// When `test` panics; when the leader changed without such a stall, or in each of four runs; and when no temporary file can be
+/// written.
+pub fn with_stable_leader(pause: Duration, test: impl Fn(&LeaderCheck)) {
+    for run in 1.. {
+        let (meter, check) = (StallMeter::start(), LeaderCheck::default());
+        test(&check);
+        let longest = meter.stop();
+        let Some(change) = check.0.get() else {
+            return;
+        };
+        let outcome = format!("run {run}: {change}; the machine's longest stall was {longest:?}");
+        assert!(longest >= pause && run < RUNS_MAX, "{outcome}");
+        println!("{outcome}; repeating the test");
+    }
+}
+
+/// Runs `test` once. A panic does not say whether it is about the leader or about safety, so none is retried.
+#[deprecated(note = "use `with_stable_leader`, which retries only an unexpected leader change")]
+pub fn on_a_calm_machine(_pause: Duration, test: impl Fn()) {
+    test();
+}
+
+/// Measures the longest stall of the machine, or of the disk below the temporary directory.
+struct StallMeter {
+    stop: StopOnDrop,
     thread: JoinHandle<Duration>,
 }
 
-impl Meter {
+/// Ends the measuring thread, also when the test panics.
+struct StopOnDrop(Arc<AtomicBool>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl StallMeter {
     fn start() -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
@@ -65,13 +91,13 @@ impl Meter {
             longest
         };
         Self {
-            stop,
+            stop: StopOnDrop(stop),
             thread: std::thread::spawn(measure),
         }
     }
 
     fn stop(self) -> Duration {
-        self.stop.store(true, Ordering::Relaxed);
+        drop(self.stop);
         self.thread.join().expect("it measures until it is stopped")
     }
 }
@@ -79,28 +105,45 @@ impl Meter {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use super::*;
 
-    /// How often a test is run, and whether it fails in the end.
-    fn runs(pause: Duration, fails: impl Fn(usize) -> bool) -> (usize, bool) {
+    /// Every machine stalls for no time at all, and none for a year.
+    const STALLS: Duration = Duration::ZERO;
+    const KEEPS_UP: Duration = Duration::from_secs(31_536_000);
+
+    /// How often a test is run, and whether it fails in the end. `test` is given the number of the run.
+    fn runs(pause: Duration, test: impl Fn(usize, &LeaderCheck)) -> (usize, bool) {
         let runs = Cell::new(0);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            on_a_calm_machine(pause, || {
+            with_stable_leader(pause, |leader| {
                 runs.set(runs.get() + 1);
-                assert!(!fails(runs.get()), "as it was told to");
+                test(runs.get(), leader);
             });
         }));
         (runs.get(), outcome.is_err())
     }
 
     #[test]
-    fn failures_count_on_a_calm_machine_and_are_tried_again_on_another() {
-        // Every machine pauses for nothing at all, and none for a year.
-        let (never, always) = (Duration::from_secs(31_536_000), Duration::ZERO);
-        assert_eq!(runs(never, |_| false), (1, false));
-        assert_eq!(runs(never, |_| true), (1, true));
-        assert_eq!(runs(always, |run| run < 3), (3, false));
-        assert_eq!(runs(always, |_| true), (RUNS_MAX, true));
+    fn a_leader_change_is_retried_only_after_a_stall() {
+        let changes_in = |first_runs: usize| {
+            move |run: usize, leader: &LeaderCheck| leader.unchanged(false, run <= first_runs, "on purpose")
+        };
+        assert_eq!(runs(KEEPS_UP, changes_in(0)), (1, false));
+        assert_eq!(runs(KEEPS_UP, changes_in(1)), (1, true));
+        assert_eq!(runs(STALLS, changes_in(2)), (3, false));
+        assert_eq!(runs(STALLS, changes_in(RUNS_MAX)), (RUNS_MAX, true));
+    }
+
+    #[test]
+    fn a_safety_failure_is_never_retried_even_after_a_leader_change() {
+        for leader_after in [1, 2] {
+            let loses_a_write_once = |run: usize, leader: &LeaderCheck| {
+                leader.unchanged(1, leader_after, "on purpose");
+                assert!(run > 1, "a write was lost");
+            };
+            assert_eq!(runs(STALLS, loses_a_write_once), (1, true));
+        }
     }
 }

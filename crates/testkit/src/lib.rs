@@ -6,8 +6,8 @@
 //! whether an acknowledged write was lost or doubled, a read was stale, or a watch broke a promise; [`invariant`] has
 //! the rules that are simpler than that; [`takers`] watch whether
 //! timestamps rise; [`crew`] holds channels, which only one may; [`agree`] compares the replicas with one another; [`certificates`] signs what TLS is tried with;
-//! [`etcd_client`] tells what programs with that crate see; [`proxy`] cuts connections of theirs; [`calm`] tries a test again that a
-//! pause of the machine has failed.
+//! [`etcd_client`] tells what programs with that crate see; [`proxy`] cuts connections of theirs; [`calm`] repeats a test whose
+//! leader changed because the machine stalled.
 //!
 //! Left out on purpose: clusters on loopback, which `quorate-local` starts; and what to break when, which is each
 //! test's own story.

@@ -19,6 +19,7 @@ use quorate_api::etcdserverpb::{
 use quorate_api::v3lockpb::LockRequest;
 use quorate_api::v3lockpb::lock_client::LockClient;
 use quorate_local::{Process, State};
+use quorate_testkit::calm::LeaderCheck;
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -57,7 +58,11 @@ async fn watch(channel: &Channel, key: &str) -> Streaming<WatchResponse> {
 }
 
 /// The leader, and that it stays the leader.
-async fn at_the_leader<T>(cluster: &Running, attack: impl AsyncFnOnce(&Process) -> T) -> T {
+async fn at_the_leader<T>(
+    cluster: &Running,
+    stable: &LeaderCheck,
+    attack: impl AsyncFnOnce(&Process) -> T,
+) -> T {
     let before = cluster.ready(LONG).await.unwrap();
     let leader = cluster.leader().await;
     let result = attack(leader).await;
@@ -67,19 +72,19 @@ async fn at_the_leader<T>(cluster: &Running, attack: impl AsyncFnOnce(&Process) 
         assert!(!log.contains("panicked"), "{}", process.log_tail());
     }
     let after = cluster.ready(LONG).await.unwrap();
-    assert_eq!(
-        (after.node, after.term),
+    stable.unchanged(
         (before.node, before.term),
-        "the leader leads"
+        (after.node, after.term),
+        "under hostile clients",
     );
     result
 }
 
 #[test]
 fn clients_that_hold_on_are_cut_off_or_cost_little() {
-    calm(PAUSE, async || {
+    calm(PAUSE, async |stable| {
         let cluster = Running::start(3).await;
-        at_the_leader(&cluster, async |leader| {
+        at_the_leader(&cluster, stable, async |leader| {
             let neighbour = Neighbour::start(leader).await;
             neighbour.is_served().await;
             let memory = Memory::of(leader);
@@ -139,12 +144,12 @@ fn clients_that_hold_on_are_cut_off_or_cost_little() {
 
 #[test]
 fn watchers_that_never_read_cost_a_bounded_queue() {
-    calm(PAUSE, async || {
+    calm(PAUSE, async |stable| {
         const WATCHERS: usize = 100;
         const WRITES: usize = 300;
         const BYTES: usize = 64 << 10;
         let cluster = Running::start(3).await;
-        at_the_leader(&cluster, async |leader| {
+        at_the_leader(&cluster, stable, async |leader| {
             let neighbour = Neighbour::start(leader).await;
             let memory = Memory::of(leader);
             // Ones that take nothing from their stream, and ones that take nothing from their socket.
@@ -235,11 +240,11 @@ fn prost_of(message: &impl prost_reflect::prost::Message) -> Vec<u8> {
 
 #[test]
 fn floods_of_keepalives_and_locks_starve_nobody() {
-    calm(PAUSE, async || {
+    calm(PAUSE, async |stable| {
         const STREAMS: i64 = 20;
         const KEEPALIVES: i64 = 20_000;
         let cluster = Running::start(3).await;
-        at_the_leader(&cluster, async |leader| {
+        at_the_leader(&cluster, stable, async |leader| {
             let neighbour = Neighbour::start(leader).await;
             let memory = Memory::of(leader);
             let flood = |from: i64| {
@@ -306,9 +311,9 @@ fn floods_of_keepalives_and_locks_starve_nobody() {
 
 #[test]
 fn requests_that_are_none_are_told_why() {
-    calm(PAUSE, async || {
+    calm(PAUSE, async |stable| {
         let cluster = Running::start(3).await;
-        at_the_leader(&cluster, async |leader| {
+        at_the_leader(&cluster, stable, async |leader| {
             let neighbour = Neighbour::start(leader).await;
             neighbour.is_served().await;
             let memory = Memory::of(leader);

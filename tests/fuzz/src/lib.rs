@@ -1,8 +1,7 @@
 //! What happens to bytes that nobody meant.
 //!
 //! Each target takes any bytes and panics when something is wrong; everything else, however strange, is refused or taken. libFuzzer
-//! drives them with `cargo fuzz` (README.md beside this); what it finds is kept in `found/`, which an ordinary test goes through
-//! ([`TARGETS`]).
+//! drives them with `cargo fuzz` (README.md beside this). An input that fails becomes a test in the crate that has the bug.
 //!
 //! | target | the bytes are |
 //! |---|---|

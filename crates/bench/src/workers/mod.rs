@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use futures_util::future::LocalBoxFuture;
 use quorate_client::{Client, v1};
 use quorate_types::limits::{COLLECTIONS_MAX, SEGMENTS_PER_COMMAND_MAX};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -77,7 +78,14 @@ pub struct WorkerOptions {
 ///
 /// # Errors
 /// [`BenchError`].
-pub async fn workers(options: &WorkerOptions, progress: &Progress) -> Result<WorkerReport, BenchError> {
+pub fn workers<'a>(
+    options: &'a WorkerOptions,
+    progress: &'a Progress,
+) -> LocalBoxFuture<'a, Result<WorkerReport, BenchError>> {
+    Box::pin(measure_workers(options, progress))
+}
+
+async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result<WorkerReport, BenchError> {
     options.check()?;
     let place = Place::new(None)?;
     let load_before = surroundings::load();

@@ -3,7 +3,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod bench;
 mod catalog;
+mod dev;
 mod house;
 mod index;
 mod leader;

@@ -11,8 +11,8 @@ use quorate_machine::{
 };
 use quorate_types::Index;
 
-use crate::generate::{Step, entries, log};
-use crate::{hex, path};
+use super::{hex, path};
+use crate::laws::generate::{Step, entries, log};
 
 /// Writes the files that are missing, when it is asked to.
 pub(crate) fn once() {

@@ -15,7 +15,7 @@ use quorate_machine::{
 };
 use quorate_types::{ClientId, Epoch, LogTime};
 
-use crate::generate_kv::{by_somebody, kv_auth_command, kv_command, kv_lease_command};
+use super::generate_kv::{by_somebody, kv_auth_command, kv_command, kv_lease_command};
 
 /// One entry to be.
 #[derive(Debug, Clone)]

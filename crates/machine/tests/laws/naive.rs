@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_machine::{Command, FEATURE_LEVEL_MAX, KvRange, Machine};
 use quorate_types::Index;
 
-use crate::naive_catalog::NaiveCatalog;
-use crate::naive_kv::NaiveKv;
+use super::naive_catalog::NaiveCatalog;
+use super::naive_kv::NaiveKv;
 
 /// A machine that takes every command.
 struct Log(Machine, u64);
@@ -53,7 +53,7 @@ pub(crate) fn keys(commands: &[Command]) -> Result<(), String> {
     Ok(())
 }
 
-/// Commands of [`crate::naive_catalog::catalog_command`].
+/// Commands of [`super::naive_catalog::catalog_command`].
 pub(crate) fn catalog(commands: &[Command]) -> Result<(), String> {
     let (mut log, mut naive) = (Log::new(), NaiveCatalog::new());
     for command in commands {

@@ -8,8 +8,8 @@ use quorate_machine::{
 };
 use quorate_types::{Epoch, Index, Revision};
 
-use crate::parse::{Call, client_id};
-use crate::show;
+use super::parse::{Call, client_id};
+use super::show;
 
 /// A machine in the middle of a script.
 pub(crate) struct Story {

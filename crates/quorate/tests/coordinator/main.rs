@@ -7,6 +7,7 @@ mod cluster;
 mod etcd;
 mod etcd_auth;
 mod etcd_operators;
+mod examples;
 mod health;
 mod hostile;
 mod http;

@@ -2,7 +2,6 @@
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 pub mod device;
-pub mod trials;
 pub mod workload;
 
 use std::sync::Arc;

@@ -1,7 +1,4 @@
 //! Damaged, missing and mixed-up files: refused with a sentence, or survived; never believed, never made worse.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod support;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,12 +6,12 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_store::{DiskStore, Identity, Store, StoreError};
-use quorate_types::{ClusterId, MemberName, NodeId};
-use support::{
+use crate::support::{
     append, at, entries, entry_of, purge, read_all, read_snapshot, records, save_vote, small, vote,
     write_snapshot,
 };
+use quorate_store::{DiskStore, Identity, Store, StoreError};
+use quorate_types::{ClusterId, MemberName, NodeId};
 
 async fn open(dir: &Path) -> Result<Arc<dyn Store>, String> {
     match DiskStore::open(dir, small()).await {

@@ -6,40 +6,29 @@
 //! own cache, against which the flush commands help that `fdatasync` sends and plain sled does not.
 //!
 //! `QUORATE_POWER_CUTS` sets the number of rounds.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod support;
 
 use std::fs::File;
 use std::io::Write;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::device::Device;
+use crate::support::workload::{Acknowledged, KINDS, verify, work};
+use crate::support::{at, small};
+use crate::trials::Test;
 use bytes::Bytes;
 use quorate_store::{DiskOptions, DiskStore, Store};
-use support::device::{Device, in_own_namespace, unavailable};
-use support::workload::{Acknowledged, KINDS, verify, work};
-use support::{at, small};
 
-fn main() -> ExitCode {
-    if let Some(outcome) = in_own_namespace() {
-        return outcome;
-    }
-    support::trials::run(
-        unavailable(),
-        vec![
-            ("nothing_acknowledged_is_lost_by_a_power_cut", power_cuts),
-            ("facts_survive_when_nothing_else_is_flushed", facts_alone),
-            ("a_first_boot_survives_a_power_cut_at_any_moment", first_boots),
-            ("control_plain_sled_loses_acknowledged_writes", plain_sled_loses),
-            (
-                "control_a_log_without_fsync_loses_its_writes",
-                unflushed_log_loses,
-            ),
-        ],
-    )
-}
+pub(crate) const TESTS: &[Test] = &[
+    ("nothing_acknowledged_is_lost_by_a_power_cut", power_cuts),
+    ("facts_survive_when_nothing_else_is_flushed", facts_alone),
+    ("a_first_boot_survives_a_power_cut_at_any_moment", first_boots),
+    ("control_plain_sled_loses_acknowledged_writes", plain_sled_loses),
+    (
+        "control_a_log_without_fsync_loses_its_writes",
+        unflushed_log_loses,
+    ),
+];
 
 fn rounds(default: u64) -> u64 {
     let set = std::env::var("QUORATE_POWER_CUTS").ok();

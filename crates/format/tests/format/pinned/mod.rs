@@ -4,8 +4,6 @@
 //! a format changes only by a new field (which leaves these bytes as they are) or by a new format byte. Pins are added for
 //! what is new.
 
-#![allow(clippy::unwrap_used)]
-
 mod data;
 mod etcd;
 mod query;

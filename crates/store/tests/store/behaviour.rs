@@ -1,17 +1,14 @@
 //! What every store does, shown on both of them.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod support;
 
 use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
-use quorate_store::{Entry, Identity, LogState, SnapshotError, Store, StoreError, limits};
-use quorate_types::{ClusterId, MemberName, NodeId, Position};
-use support::{
+use crate::support::{
     Place, append, at, entries, entry_of, purge, raw_snapshot, read_all, read_snapshot, records, save_vote,
     told, truncate, vote, write_snapshot,
 };
+use bytes::Bytes;
+use quorate_store::{Entry, Identity, LogState, SnapshotError, Store, StoreError, limits};
+use quorate_types::{ClusterId, MemberName, NodeId, Position};
 
 macro_rules! behaviours {
     ($($name:ident)*) => {
@@ -277,7 +274,7 @@ async fn a_broken_rule_stops_the_store_with_a_sentence(place: Place) {
 
 async fn a_closed_store_takes_nothing(place: Place) {
     let store = place.open().await;
-    let mut writer = store.create_snapshot(support::meta(None)).await.unwrap();
+    let mut writer = store.create_snapshot(crate::support::meta(None)).await.unwrap();
     store.close().await;
     store.close().await;
     for error in [
@@ -285,7 +282,7 @@ async fn a_closed_store_takes_nothing(place: Place) {
         store.read(0, 1, 1).await.unwrap_err(),
         writer.write(records(1)).await.unwrap_err(),
         store
-            .create_snapshot(support::meta(None))
+            .create_snapshot(crate::support::meta(None))
             .await
             .map(drop)
             .unwrap_err(),
@@ -301,7 +298,7 @@ async fn a_snapshot_is_read_as_it_was_written(place: Place) {
     let records = records(3000);
     let written = write_snapshot(&store, Some(at(2, 9)), &records).await.unwrap();
     assert_eq!((written.records, written.digest), (3000, Some(42)));
-    assert_eq!(written.meta, support::meta(Some(at(2, 9))));
+    assert_eq!(written.meta, crate::support::meta(Some(at(2, 9))));
     assert_eq!(store.snapshot(), Some(written.clone()));
     assert_eq!(
         read_snapshot(&store).await,
@@ -341,7 +338,7 @@ async fn the_newest_snapshot_counts_and_readers_keep_theirs(place: Place) {
 async fn an_older_snapshot_never_replaces_a_newer_one(place: Place) {
     let store = place.open().await;
     let older = store
-        .create_snapshot(support::meta(Some(at(1, 5))))
+        .create_snapshot(crate::support::meta(Some(at(1, 5))))
         .await
         .unwrap();
     let newer = write_snapshot(&store, Some(at(1, 6)), &records(2)).await.unwrap();
@@ -359,7 +356,7 @@ async fn an_older_snapshot_never_replaces_a_newer_one(place: Place) {
 async fn an_unfinished_snapshot_leaves_nothing(place: Place) {
     let store = place.open().await;
     let mut writer = store
-        .create_snapshot(support::meta(Some(at(1, 5))))
+        .create_snapshot(crate::support::meta(Some(at(1, 5))))
         .await
         .unwrap();
     writer.write(records(1000)).await.unwrap();
@@ -375,7 +372,7 @@ async fn an_unfinished_snapshot_leaves_nothing(place: Place) {
 
 async fn a_record_beyond_the_limit_is_refused(place: Place) {
     let store = place.open().await;
-    let mut writer = store.create_snapshot(support::meta(None)).await.unwrap();
+    let mut writer = store.create_snapshot(crate::support::meta(None)).await.unwrap();
     let huge = Bytes::from(vec![0; limits::RECORD_BYTES_MAX + 1]);
     let error = writer.write(vec![huge]).await.unwrap_err();
     assert!(error.to_string().contains("too large"), "{error}");

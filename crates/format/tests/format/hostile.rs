@@ -1,8 +1,6 @@
 //! Bytes that are no stored value: random, truncated, flipped. Every decoder answers with an error or with a value, and
 //! never panics.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;

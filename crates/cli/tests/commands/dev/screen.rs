@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
-use crate::fleet::entries;
+use super::fleet::entries;
 
 /// Nothing here takes this long.
 const LONG: Duration = Duration::from_secs(120);

@@ -1,5 +1,4 @@
 //! The examples do what they say: programs that embed Quorate, run as a user would run them.
-#![allow(clippy::unwrap_used, reason = "tests end at what they did not expect")]
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

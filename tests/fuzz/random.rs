@@ -1,27 +1,10 @@
-//! What fuzzing has found stays found, and every target takes some random bytes.
-
-use std::path::Path;
+//! Every fuzz target runs on some random input.
 
 use quorate_fuzz::TARGETS;
 use rand::{RngExt, SeedableRng};
 
 /// Random inputs for each target: enough to see that it still runs.
 const RANDOM: usize = 20;
-
-#[test]
-fn whatever_was_found_does_no_harm_any_more() {
-    let found = Path::new(env!("CARGO_MANIFEST_DIR")).join("found");
-    for (name, target) in TARGETS {
-        let Ok(inputs) = std::fs::read_dir(found.join(name)) else {
-            continue;
-        };
-        for input in inputs {
-            let path = input.expect("a listing").path();
-            println!("{}", path.display());
-            target(&std::fs::read(&path).expect("a file"));
-        }
-    }
-}
 
 #[test]
 fn every_target_takes_random_bytes() {

@@ -1,9 +1,7 @@
 //! Laws that hold for every log, tried on random ones. The logs draw names, ids and clients from small pools, so that
 //! commands meet what earlier ones left.
 
-#![allow(clippy::unwrap_used)]
-
-mod generate;
+pub(crate) mod generate;
 mod generate_kv;
 mod naive;
 mod naive_catalog;

@@ -2,33 +2,30 @@
 //!
 //! The writing process is this very program, started again with an environment variable; it tells its acknowledgements
 //! through a pipe. (The page cache survives a kill, so this says nothing about flushes: see `power_cut`.)
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod support;
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::small;
+use crate::support::workload::{Acknowledged, KINDS, Kind, verify, work};
+use crate::trials::Test;
 use quorate_store::{DiskOptions, DiskStore, Store};
-use support::small;
-use support::workload::{Acknowledged, KINDS, Kind, verify, work};
 
 const DIRECTORY: &str = "QUORATE_TEST_KILL_DIRECTORY";
 const ROUNDS: usize = 25;
 /// How long a disk may take for one acknowledgement.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn main() -> ExitCode {
+pub(crate) const TESTS: &[Test] = &[("nothing_acknowledged_is_lost_by_kill_9", kill_rounds)];
+
+/// Never returns in the process that the test starts in order to kill it.
+pub(crate) fn write_if_child() {
     if let Some(directory) = std::env::var_os(DIRECTORY) {
         write_until_killed(Path::new(&directory));
     }
-    support::trials::run(
-        None,
-        vec![("nothing_acknowledged_is_lost_by_kill_9", kill_rounds)],
-    )
 }
 
 /// Small chunks rotate often, the default ones hardly ever.

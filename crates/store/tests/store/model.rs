@@ -2,17 +2,14 @@
 //!
 //! A crash may lose what was not acknowledged and nothing else: what is found afterwards is the state after some
 //! prefix of the calls, at least up to the last one that was acknowledged.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod support;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::support::{Place, at, entry_of, read_all, records, vote, write_snapshot};
 use proptest::prelude::*;
 use quorate_store::{Done, Entry, LogState, Store};
 use quorate_types::Position;
-use support::{Place, at, entry_of, read_all, records, vote, write_snapshot};
 
 #[derive(Debug, Clone)]
 enum Step {

@@ -1,43 +1,32 @@
 //! Disks that are full, read-only, or fail: a sentence for the operator, a store that has stopped, nothing lost.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod support;
 
 use std::fs::{self, File, OpenOptions};
 use std::future::Future;
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
 
-use quorate_store::{DiskOptions, DiskStore, SnapshotError, SnapshotId, Store, StoreError};
-use support::device::{Device, in_own_namespace, unavailable};
-use support::{
+use crate::support::device::Device;
+use crate::support::{
     append, at, entries, entry_of, purge, read_all, records, save_vote, small, vote, write_snapshot,
 };
+use crate::trials::Test;
+use quorate_store::{DiskOptions, DiskStore, SnapshotError, SnapshotId, Store, StoreError};
 
-fn main() -> ExitCode {
-    if let Some(outcome) = in_own_namespace() {
-        return outcome;
-    }
-    support::trials::run(
-        unavailable(),
-        vec![
-            ("a_full_disk_stops_the_store_and_loses_nothing", || {
-                run(full_disk())
-            }),
-            ("a_full_disk_fails_a_snapshot_and_the_log_goes_on", || {
-                run(full_for_a_snapshot())
-            }),
-            ("a_failing_disk_stops_the_store_once", || run(failing_disk())),
-            ("a_failing_disk_stops_the_facts_too", || run(failing_facts())),
-            ("a_failing_disk_stops_whoever_receives_a_snapshot", || {
-                run(failing_while_receiving())
-            }),
-            ("a_read_only_disk_is_refused", || run(read_only_disk())),
-            ("a_disk_with_holes_is_refused", || run(disk_with_holes())),
-        ],
-    )
-}
+pub(crate) const TESTS: &[Test] = &[
+    ("a_full_disk_stops_the_store_and_loses_nothing", || {
+        run(full_disk())
+    }),
+    ("a_full_disk_fails_a_snapshot_and_the_log_goes_on", || {
+        run(full_for_a_snapshot())
+    }),
+    ("a_failing_disk_stops_the_store_once", || run(failing_disk())),
+    ("a_failing_disk_stops_the_facts_too", || run(failing_facts())),
+    ("a_failing_disk_stops_whoever_receives_a_snapshot", || {
+        run(failing_while_receiving())
+    }),
+    ("a_read_only_disk_is_refused", || run(read_only_disk())),
+    ("a_disk_with_holes_is_refused", || run(disk_with_holes())),
+];
 
 fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -1,16 +1,13 @@
 //! What the simulated disk can do that a real one does only on bad days.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod support;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_store::{Done, MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, StoreError};
-use support::{
+use crate::support::{
     Place, append, at, entries, raw_snapshot, read_all, read_snapshot, records, save_vote, told, vote,
     write_snapshot,
 };
+use quorate_store::{Done, MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, StoreError};
 use tokio::time::{Instant, sleep, timeout};
 
 fn place(disk: &MemoryDisk) -> Place {
@@ -49,7 +46,7 @@ async fn a_crash_takes_partial_snapshots_and_unsaved_facts() {
         .unwrap();
     let (id, raw) = raw_snapshot(&store).await;
     let mut writer = store
-        .create_snapshot(support::meta(Some(at(1, 5))))
+        .create_snapshot(crate::support::meta(Some(at(1, 5))))
         .await
         .unwrap();
     writer.write(records(10)).await.unwrap();
@@ -93,7 +90,7 @@ async fn a_stalled_disk_shows_its_age_and_goes_on() {
     disk.stall(true);
     let (done, mut told) = told();
     store.append(entries(1, 0..3), done);
-    let (second, _) = support::told();
+    let (second, _) = crate::support::told();
     sleep(Duration::from_secs(2)).await;
     store.save_vote(vote(1, false), second);
     sleep(Duration::from_secs(1)).await;
@@ -115,13 +112,15 @@ async fn a_stalled_disk_holds_back_who_asks_for_room() {
     let mut index = 0;
     while timeout(Duration::from_millis(1), store.room()).await.is_ok() {
         let ignore: Done = Box::new(drop);
-        store.append(vec![support::entry_of(1, index, 1 << 20)], ignore);
+        store.append(vec![crate::support::entry_of(1, index, 1 << 20)], ignore);
         index += 1;
     }
     assert_eq!(index, 64, "64 MiB wait");
     disk.stall(false);
     store.room().await;
-    append(&store, vec![support::entry(1, index)]).await.unwrap();
+    append(&store, vec![crate::support::entry(1, index)])
+        .await
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::fleet::{Fleet, alive, entries};
+use super::fleet::{Fleet, alive, entries};
 
 #[test]
 fn quit_leaves_no_process_and_no_directory() {

@@ -7,12 +7,8 @@
 //!
 //! Record the files of a new level with `RECORD_GOLDEN=1`; files that are there are not overwritten.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+#![allow(clippy::disallowed_methods)]
 
-#[path = "../laws/generate.rs"]
-mod generate;
-#[path = "../laws/generate_kv.rs"]
-mod generate_kv;
 mod record;
 
 use std::convert::Infallible;

@@ -2,12 +2,12 @@
 //!
 //! A script (`scripts/**/*.script`) is a transcript. A line that starts with `> ` is a command, `#` starts a comment; all
 //! other lines up to the next command are what the machine said. `REWRITE_SCRIPTS=1 cargo test -p quorate-machine --test
-//! scripts` writes down what it says now: read the difference before you commit it.
+//! machine scripts` writes down what it says now: read the difference before you commit it.
 //!
 //! A command is a word, positional arguments, and `key=value` arguments. In front of it may stand `at <ms>` (the
 //! proposer's clock) and `as <client>#<sequence>/<floor>` (a numbered request). What there is stands in `run.rs`.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+#![allow(clippy::disallowed_methods)]
 
 mod parse;
 mod run;

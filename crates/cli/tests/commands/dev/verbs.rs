@@ -1,6 +1,6 @@
 //! What a user does to the replicas, and what is told of it.
 
-use crate::fleet::{Fleet, leader};
+use super::fleet::{Fleet, leader};
 
 #[test]
 fn a_killed_leader_is_followed_by_another_and_the_gap_is_told() {

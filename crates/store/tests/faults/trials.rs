@@ -1,26 +1,24 @@
 //! Tests that need something of the machine: skipped with the reason where it is missing, unless
 //! `QUORATE_REQUIRE_PRIVILEGED=1` says that a skip is a failure.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
-use std::process::ExitCode;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Failed, Trial};
 
 /// They take seconds.
 const LONGEST: Duration = Duration::from_secs(300);
 
-/// Runs the trials, or lists them as ignored.
-pub fn run(unavailable: Option<String>, trials: Vec<(&'static str, fn())>) -> ExitCode {
-    let mut arguments = Arguments::from_args();
-    // They measure time and use loop devices: one after the other.
-    arguments.test_threads = Some(1);
+/// A test's name and body.
+pub(crate) type Test = (&'static str, fn());
+
+/// The tests as trials; ignored when something that they need is `unavailable`.
+pub(crate) fn trials(tests: &[Test], unavailable: Option<String>) -> Vec<Trial> {
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
     if let Some(reason) = &unavailable {
         eprintln!("ignored, because they need root, ext4 and loop devices: {reason}");
     }
-    let trials = trials.into_iter().map(|(name, test)| match &unavailable {
+    let trials = tests.iter().map(|&(name, test)| match &unavailable {
         Some(reason) if required => {
             let failure = format!("required, but there is no way to run it here: {reason}");
             Trial::test(name, move || Err(Failed::from(failure)))
@@ -31,7 +29,7 @@ pub fn run(unavailable: Option<String>, trials: Vec<(&'static str, fn())>) -> Ex
         })
         .with_ignored_flag(other.is_some()),
     });
-    libtest_mimic::run(&arguments, trials.collect()).exit_code()
+    trials.collect()
 }
 
 /// A trial that waits for ever ends the program, under its name, and not the whole gate without one.

@@ -1,0 +1,49 @@
+# Sourced by .ci/run and tests/full, from the top of the repository. Both use the same settings, so they share one build.
+
+# Everything is compiled once, so what speeds up a second build only costs time.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
+export PYTHONDONTWRITEBYTECODE=1
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+# The crate etcd-client is optional because its build needs protoc.
+workspace=(--workspace --locked --features quorate-testkit/etcd-client)
+
+# stage NAME: runs the function of that name, and reports its wall and CPU time.
+stage() {
+    local TIMEFORMAT="=== $1: %0R s, CPU %0U s user, %0S s system"
+    printf '\n=== %s (%s)\n' "$1" "$(date -u +%H:%M:%S)"
+    time "${1//-/_}"
+}
+
+# need COMMAND=PACKAGE...: installs the Debian packages of the commands that are missing.
+need() {
+    local pair missing=()
+    for pair in "$@"; do
+        command -v "${pair%%=*}" >/dev/null || missing+=("${pair#*=}")
+    done
+    ((${#missing[@]} == 0)) || install_packages "${missing[@]}"
+}
+
+install_packages() {
+    apt-get update -qq
+    apt-get install -y -qq --no-install-recommends "$@"
+}
+
+# python_packages NAME REQUIREMENT...: a virtual environment in $target/NAME with exactly these requirements.
+python_packages() {
+    local at=$target/$1
+    shift
+    [[ -f $at/installed && $(<"$at/installed") == "$*" ]] && return
+    python3 -m venv --clear "$at"
+    "$at/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: "$@"
+    echo "$*" >"$at/installed"
+}
+
+# What the build needs, and a real etcd to compare with.
+tools() {
+    need cc=gcc protoc=protobuf-compiler python3=python3 setpriv=util-linux
+    [[ -f /usr/include/stdlib.h && -f /usr/include/google/protobuf/descriptor.proto ]] || install_packages libc6-dev libprotobuf-dev
+    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+    [[ -x $target/etcd-debian/usr/bin/etcd ]] || tests/etcd/install "$target/etcd-debian"
+    export QUORATE_ETCD_BIN=$target/etcd-debian/usr/bin QUORATE_REQUIRE_ETCD=1
+    cargo fetch --locked --quiet
+}

@@ -1,0 +1,155 @@
+//! A leader that was replaced without noticing serves no stale read, whatever reaches it afterwards.
+//!
+//! Three whole replicas run on a paused clock. The old leader has longer timeouts than its followers, which stands for a process
+//! that was frozen: it still believes that it leads when its successor has acknowledged a write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_host::{SystemClock, entropy};
+use quorate_replica::{Listed, Listeners, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
+use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore};
+use quorate_types::MemberName;
+use tokio::time::{Instant, sleep};
+
+use crate::harness::{database, soon, until};
+use crate::held_network::{Flow, HeldNetwork};
+
+/// The replica that leads at first.
+const OLD: usize = 0;
+/// The database that only the new leader has created.
+const NEW_DATABASE: &str = "after";
+/// Lets everything that can happen without a timeout happen.
+const SETTLE: Duration = Duration::from_millis(10);
+
+fn listed(index: usize) -> Listed {
+    let address = |port: u16| format!("127.0.0.{}:{port}", index + 1);
+    Listed {
+        name: MemberName::new(format!("r{index}")).unwrap(),
+        client_address: address(2379),
+        peer_address: address(2380),
+        liveness_address: address(2382),
+    }
+}
+
+async fn start(network: &Arc<HeldNetwork>, index: usize) -> Replica {
+    let (me, network) = (listed(index), network.host(index));
+    let listeners = Listeners {
+        liveness: network.listen(&me.liveness_address).await.unwrap(),
+        peer: network.listen(&me.peer_address).await.unwrap(),
+    };
+    let config = ReplicaConfig {
+        joins: false,
+        name: me.name,
+        listed: (0..3).map(listed).collect(),
+        profile: if index == OLD { Profile::Zone } else { Profile::Lan },
+        snapshot: SnapshotEvery::default(),
+        session_grace: Duration::from_secs(1),
+        compaction: None,
+        orphan_grace: None,
+        kv_quota_bytes: u64::MAX,
+        version: "test".to_owned(),
+    };
+    let store = Arc::new(MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap());
+    let clock = Arc::new(SystemClock);
+    Replica::start(
+        config.checked().unwrap(),
+        store,
+        listeners,
+        Surroundings { network, clock },
+    )
+    .await
+}
+
+fn touches_old(flow: Flow) -> bool {
+    flow.caller == OLD || flow.callee == OLD
+}
+
+/// Cuts [`OLD`] off while the acknowledgements of its last entry are in flight, and lets its successor commit a write.
+async fn depose(network: &Arc<HeldNetwork>) -> Vec<Replica> {
+    let mut replicas = Vec::new();
+    for index in 0..3 {
+        replicas.push(start(network, index).await);
+    }
+    let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
+    let first = until("a leader", || (0..3).find(serves)).await;
+    sleep(Duration::from_secs(3)).await;
+    let old = replicas[OLD].clone();
+    if first != OLD {
+        let (_, node) = old.identity().unwrap();
+        replicas[first].hand_over(Some(node), soon()).await.unwrap();
+    }
+    sleep(Duration::from_secs(1)).await;
+    old.propose(&database("before"), None, soon()).await.unwrap();
+    sleep(SETTLE).await;
+
+    network.hold(|flow| flow.caller == OLD && flow.is_response);
+    tokio::spawn(async move { old.propose(&database("in_flight"), None, soon()).await });
+    sleep(SETTLE).await;
+    network.hold(touches_old);
+
+    let new = until("a new leader", || (1..3).find(serves)).await;
+    let create = database(NEW_DATABASE);
+    let created = replicas[new].propose(&create, None, soon()).await;
+    created.unwrap().outcome.unwrap();
+    assert!(serves(&OLD), "the old leader must not have noticed");
+    replicas
+}
+
+/// Whether a read at the deposed leader misses the new leader's write, while `meanwhile` opens parts of the network.
+fn reads_stale(meanwhile: impl AsyncFnOnce(&HeldNetwork)) -> bool {
+    entropy::seed(1);
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let network = HeldNetwork::new();
+        let replicas = depose(&network).await;
+        let read = replicas[OLD].read(Instant::now() + Duration::from_secs(1));
+        let (read, ()) = tokio::join!(read, meanwhile(&network));
+        read.is_ok_and(|image| !image.has_database(NEW_DATABASE))
+    })
+}
+
+/// The followers respond to the old leader again, with their new votes. The new leader's entries do not reach it.
+async fn followers_respond(network: &HeldNetwork) {
+    sleep(SETTLE).await;
+    network.hold(|flow| flow.callee == OLD);
+}
+
+/// The old acknowledgements arrive one after the other. The first commits the entry, so the old leader sends its commit index to the
+/// other follower. The second must not count as the response to that later request.
+async fn old_acknowledgements_arrive(network: &HeldNetwork) {
+    // The read first asks a single follower, for one heartbeat interval.
+    sleep(Profile::Zone.timing().heartbeat + SETTLE).await;
+    for last in [1, 2] {
+        network.hold(move |flow| {
+            let is_released = flow.caller == OLD && flow.is_response && flow.callee <= last;
+            touches_old(flow) && !is_released
+        });
+        sleep(SETTLE).await;
+    }
+}
+
+#[test]
+fn no_stale_read_when_followers_have_voted_for_another() {
+    assert!(!reads_stale(followers_respond));
+}
+
+#[test]
+fn no_stale_read_when_old_acknowledgements_arrive_late() {
+    assert!(!reads_stale(old_acknowledgements_arrive));
+}
+
+quorate_types::when_sabotage! {
+    use quorate_types::sabotage::{Bug, with};
+
+    #[test]
+    fn ignoring_the_followers_vote_would_be_noticed() {
+        assert!(with(Bug::VoteNotLookedAt, || reads_stale(followers_respond)));
+    }
+
+    #[test]
+    fn counting_a_response_for_later_requests_would_be_noticed() {
+        assert!(with(Bug::AnswerForLater, || reads_stale(old_acknowledgements_arrive)));
+    }
+}

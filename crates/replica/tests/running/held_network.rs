@@ -1,0 +1,125 @@
+//! A network in memory on which a test can hold back the bytes of chosen connections, and deliver them later.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use quorate_host::{BoxFuture, Listen, Listener, Network, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
+use tokio::sync::{mpsc, watch};
+
+const BUFFER_BYTES: usize = 64 * 1024;
+
+/// One direction of the connections that one host opened to another.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Flow {
+    pub(crate) caller: usize,
+    pub(crate) callee: usize,
+    pub(crate) is_response: bool,
+}
+
+type IsHeld = Box<dyn Fn(Flow) -> bool + Send + Sync>;
+
+pub(crate) struct HeldNetwork {
+    /// By address: the listening host and its backlog.
+    listeners: Mutex<BTreeMap<String, (usize, mpsc::UnboundedSender<DuplexStream>)>>,
+    is_held: watch::Sender<IsHeld>,
+}
+
+impl HeldNetwork {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            listeners: Mutex::default(),
+            is_held: watch::Sender::new(Box::new(|_| false)),
+        })
+    }
+
+    /// Holds exactly these flows from now on.
+    pub(crate) fn hold(&self, is_held: impl Fn(Flow) -> bool + Send + Sync + 'static) {
+        drop(self.is_held.send_replace(Box::new(is_held)));
+    }
+
+    /// The network as one host sees it.
+    pub(crate) fn host(self: &Arc<Self>, index: usize) -> Arc<dyn Network> {
+        let network = Arc::clone(self);
+        Arc::new(Host { network, index })
+    }
+
+    fn connect(&self, caller: usize, address: &str) -> Option<DuplexStream> {
+        let (callee, backlog) = self.listeners.lock().unwrap().get(address)?.clone();
+        let ((dialled, near), (far, accepted)) = (duplex(BUFFER_BYTES), duplex(BUFFER_BYTES));
+        backlog.send(accepted).ok()?;
+        let ((from_caller, to_caller), (from_callee, to_callee)) = (split(near), split(far));
+        for (from, to, is_response) in [(from_caller, to_callee, false), (from_callee, to_caller, true)] {
+            let flow = Flow {
+                caller,
+                callee,
+                is_response,
+            };
+            tokio::spawn(deliver(from, to, flow, self.is_held.subscribe()));
+        }
+        Some(dialled)
+    }
+}
+
+async fn deliver(
+    mut from: ReadHalf<DuplexStream>,
+    mut to: WriteHalf<DuplexStream>,
+    flow: Flow,
+    mut is_held: watch::Receiver<IsHeld>,
+) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        let length = from.read(&mut buffer).await?;
+        let is_open = is_held.wait_for(|is_held| !is_held(flow)).await.is_ok();
+        if length == 0 || !is_open {
+            return to.shutdown().await;
+        }
+        to.write_all(&buffer[..length]).await?;
+    }
+}
+
+struct Host {
+    network: Arc<HeldNetwork>,
+    index: usize,
+}
+
+impl Network for Host {
+    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(vec![address.parse().map_err(io::Error::other)?]) })
+    }
+
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move {
+            let connection = self.network.connect(self.index, address);
+            Ok(Stream::new(connection.ok_or(io::ErrorKind::ConnectionRefused)?))
+        })
+    }
+
+    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        let (dialled, backlog) = mpsc::unbounded_channel();
+        let address = address.to_owned();
+        let mut listeners = self.network.listeners.lock().unwrap();
+        listeners.insert(address.clone(), (self.index, dialled));
+        Box::pin(async { Ok(Listener::new(Backlog { backlog, address })) })
+    }
+}
+
+struct Backlog {
+    backlog: mpsc::UnboundedReceiver<DuplexStream>,
+    address: String,
+}
+
+impl Listen for Backlog {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
+        Box::pin(async move {
+            let connection = self.backlog.recv().await;
+            Ok(Stream::new(connection.ok_or(io::ErrorKind::NotConnected)?))
+        })
+    }
+
+    fn local_address(&self) -> io::Result<String> {
+        Ok(self.address.clone())
+    }
+}

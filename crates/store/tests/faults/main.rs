@@ -1,0 +1,29 @@
+//! The store on disk under `kill -9`, power cuts and failing disks. The last two need root, ext4 and loop devices.
+#![allow(clippy::unwrap_used, missing_docs)]
+
+mod disk_faults;
+mod kill;
+mod power_cut;
+#[path = "../support/mod.rs"]
+mod support;
+mod trials;
+
+use std::process::ExitCode;
+
+use libtest_mimic::Arguments;
+
+use support::device;
+
+fn main() -> ExitCode {
+    kill::write_if_child();
+    if let Some(outcome) = device::in_own_namespace() {
+        return outcome;
+    }
+    let mut arguments = Arguments::from_args();
+    // The tests measure time and use loop devices, so they run one at a time.
+    arguments.test_threads = Some(1);
+    let mut tests = trials::trials(kill::TESTS, None);
+    let on_devices = [power_cut::TESTS, disk_faults::TESTS].concat();
+    tests.extend(trials::trials(&on_devices, device::unavailable()));
+    libtest_mimic::run(&arguments, tests).exit_code()
+}
