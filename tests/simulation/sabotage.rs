@@ -66,7 +66,7 @@ fn signs(bug: Bug) -> &'static [&'static str] {
         Bug::WatchGap => &["a watcher was told"],
         Bug::SnapshotForgets => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],
-        Bug::WindowNotCommitted => &["the cluster gave timestamp"],
+        Bug::WindowNotCommitted => &["the cluster returned timestamp"],
         Bug::NoWitnesses
         | Bug::BypassFromWire
         | Bug::VoteNotLookedAt

@@ -157,7 +157,8 @@ mod tests {
                 "unknown",
                 unavailable(Outcome::Unknown),
                 Failure::Unavailable,
-                "nobody answered; whether it was executed is not known; look whether it happened before you repeat it",
+                "nobody answered; the request may or may not have been executed; look whether it \
+                 happened before you repeat it",
             ),
             (
                 "another program",

@@ -19,7 +19,7 @@ const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
 /// Seeds of one client: more than any group has replicas.
 const SEEDS_MAX: usize = 16;
 
-/// Settings of a [`Client`].
+/// Configures and creates a [`Client`].
 #[derive(Clone)]
 pub struct Builder {
     seeds: Vec<String>,
@@ -38,47 +38,49 @@ impl Builder {
         }
     }
 
-    /// Dials through this network instead of TCP.
+    /// Connects through this network instead of TCP.
     #[must_use]
     pub fn network(mut self, network: Arc<dyn Network>) -> Self {
         self.network = network;
         self
     }
 
-    /// Speaks TLS with the replicas, which have to show a certificate of this CA. The files are read again when they change.
+    /// Connects with TLS. Replicas must present a certificate signed by the CA in `files`. The files are
+    /// reloaded when they change.
     #[must_use]
     pub fn tls(mut self, files: ClientFiles) -> Self {
         self.tls = Some(files);
         self
     }
 
-    /// How long a call may take, unless its handle says otherwise ([`Client::with_deadline`]). 10 seconds by default.
+    /// Sets the default timeout for calls (10 seconds if not set). [`Client::with_deadline`] overrides it for
+    /// one handle.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
     }
 
-    /// Starts the client. It dials in the background; a cluster that is not there yet is no error.
+    /// Creates the client. It connects in the background, so the cluster need not be running yet.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when there are no seeds, too many, or one that is not `host:port`, and when a file for TLS cannot be
-    /// used.
+    /// [`Error::Invalid`] if there are no seeds, too many seeds, or a seed that is not `host:port`, or if a
+    /// TLS file cannot be used.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics if called outside a tokio runtime.
     pub fn connect(self) -> Result<Client, Error> {
         if self.seeds.is_empty() {
             return Err(Error::invalid(
                 "seeds",
-                "there are none; name at least one replica as host:port",
+                "none given; list at least one replica as host:port",
             ));
         }
         if self.seeds.len() > SEEDS_MAX {
             let given = self.seeds.len();
             return Err(Error::invalid(
                 "seeds",
-                format!("there are {given}; at most {SEEDS_MAX} are taken"),
+                format!("{given} given; the maximum is {SEEDS_MAX}"),
             ));
         }
         for seed in &self.seeds {

@@ -36,7 +36,11 @@ use crate::writes::Writes;
 /// Longest deadline of a call; a longer one is cut, so that sums of times stay in range.
 const DEADLINE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// See the module.
+/// A handle to a Quorate cluster.
+///
+/// Cloning is cheap: clones share their connections, cached leader and request ids. Background tasks stop
+/// when the last clone is dropped, along with every [`Session`](crate::Session), [`Writes`] and [`Watch`]
+/// created from it.
 #[derive(Debug, Clone)]
 pub struct Client {
     handle: Arc<Handle>,
@@ -51,7 +55,7 @@ impl Client {
         }
     }
 
-    /// A client of the cluster that has a replica at one of `seeds` (`host:port`), with default settings.
+    /// Creates a client with default settings. `seeds` are `host:port` addresses of replicas.
     ///
     /// # Errors
     /// See [`Builder::connect`].
@@ -59,13 +63,14 @@ impl Client {
         Self::builder(seeds).connect()
     }
 
-    /// Settings for a client of the cluster that has a replica at one of `seeds` (`host:port`). Names are resolved at
-    /// each dial. One reachable seed is enough; the others are found from there.
+    /// Returns a builder for a client. `seeds` are `host:port` addresses of replicas, and host names are
+    /// resolved on every connection attempt. One reachable seed is enough; the client discovers the other
+    /// replicas from it.
     pub fn builder<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Builder {
         Builder::new(seeds.into_iter().map(Into::into).collect())
     }
 
-    /// The same client for calls that may take this long, one day at most.
+    /// Returns a handle to the same client whose calls use this timeout, capped at one day.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self {
@@ -74,22 +79,22 @@ impl Client {
         }
     }
 
-    /// The leader as it is believed, now and at every change; `None` while nobody is known to lead.
+    /// Subscribes to the current leader as this client knows it; `None` while no leader is known.
     #[must_use]
     pub fn leader(&self) -> watch::Receiver<Option<Leader>> {
         self.core().topology.leaders()
     }
 
-    /// The members of the group as last heard; empty until a replica answered.
+    /// Returns the last known members of the cluster; empty until a replica has responded.
     #[must_use]
     pub fn members(&self) -> Vec<v1::MemberInfo> {
         self.core().topology.members()
     }
 
-    /// Waits until a leader answers, and returns it.
+    /// Waits until a leader responds, and returns it.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] at the deadline; the message says what each address answered.
+    /// [`Error::Unavailable`] if the deadline expires. The message gives the state of each address.
     pub async fn ready(&self) -> Result<Leader, Error> {
         let topology = &self.core().topology;
         let mut views = topology.views();
@@ -102,105 +107,106 @@ impl Client {
         found.ok_or_else(|| Error::Unavailable {
             outcome: Outcome::NotExecuted,
             why: format!(
-                "no leader answered within {:?}; {}",
+                "no leader responded within {:?}; {}",
                 self.deadline,
                 topology.describe()
             ),
         })
     }
 
-    /// The catalog.
+    /// Returns a handle for catalog writes and linearizable reads.
     #[must_use]
     pub fn root(&self) -> Root {
         Root::new(self.clone())
     }
 
-    /// The catalog as some replica knows it, perhaps not the latest.
+    /// Returns a handle for catalog reads from any replica, which may be stale.
     #[must_use]
     pub fn stale_root(&self) -> StaleRoot {
         StaleRoot::new(self.clone())
     }
 
-    /// The catalog in memory, for those who ask it all the time. Must be called in a tokio runtime.
+    /// Returns the in-memory catalog cache. Must be called inside a tokio runtime.
     #[must_use]
     pub fn catalog(&self) -> Catalog {
         Catalog::new(self.clone())
     }
 
-    /// What is loaded for queries, and where.
+    /// Returns a handle for loading collections and managing resource groups.
     #[must_use]
     pub fn query(&self) -> Query {
         Query::new(self.clone())
     }
 
-    /// Segments, and the channels that their rows come through.
+    /// Returns a handle for segments and channels.
     #[must_use]
     pub fn data(&self) -> Data {
         Data::new(self.clone())
     }
 
-    /// Ids that are never given twice.
+    /// Returns a handle for allocating unique ids.
     #[must_use]
     pub fn ids(&self) -> Ids {
         Ids::new(self.clone())
     }
 
-    /// Indexes of collections.
+    /// Returns a handle for collection indexes.
     #[must_use]
     pub fn indexes(&self) -> Indexes {
         Indexes::new(self.clone())
     }
 
-    /// Timestamps that rise over the whole cluster.
+    /// Returns a handle for allocating timestamps that increase across the cluster.
     #[must_use]
     pub fn timestamps(&self) -> Timestamps {
         Timestamps::new(self.clone())
     }
 
-    /// The group of replicas itself.
+    /// Returns a handle for replica status, leadership transfer and membership changes.
     #[must_use]
     pub fn cluster(&self) -> Cluster {
         Cluster::new(self.clone())
     }
 
-    /// Backups of the cluster.
+    /// Returns a handle for taking backups.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::new(self.clone())
     }
 
-    /// The sessions of all workers.
+    /// Returns a handle for listing worker sessions.
     #[must_use]
     pub fn sessions(&self) -> Sessions {
         Sessions::new(self.clone())
     }
 
-    /// Who holds which work.
+    /// Returns a handle for inspecting and controlling worker assignments.
     #[must_use]
     pub fn workers(&self) -> Workers {
         Workers::new(self.clone())
     }
 
-    /// A session for `worker`, to be opened. `ttl` is 1 second to 1 day.
+    /// Prepares a session for `worker`; [`OpenSession::open`] opens it. `ttl` must be between 1 second and 1
+    /// day.
     #[must_use]
     pub fn session(&self, worker: v1::Worker, ttl: Duration) -> OpenSession {
         OpenSession::new(self.clone(), worker, ttl)
     }
 
-    /// A stream of writes, for throughput.
+    /// Creates a write stream, for high write throughput.
     #[must_use]
     pub fn writes(&self) -> Writes {
         Writes::new(self.clone())
     }
 
-    /// Changes as they happen. Nothing is sent until the watch is polled.
+    /// Creates a watch. No request is sent until the watch is polled.
     #[must_use]
     pub fn watch(&self, request: v1::WatchRequest, on_compaction: OnCompaction) -> Watch {
         Watch::new(self.clone(), request, on_compaction)
     }
 
-    /// Ends all tasks and joins them, also those of this client's other handles. Calls under way end as unavailable.
-    /// Close sessions before, or they end as if the worker had crashed.
+    /// Stops and joins all background tasks, including those of the client's other handles. Calls in flight
+    /// fail with [`Error::Unavailable`]. Close sessions first, or they end as if the worker had crashed.
     pub async fn close(self) {
         self.core().close().await;
     }

@@ -15,7 +15,7 @@ use crate::topology::Leader;
 /// A leader that did not answer to a wish for a transfer is asked again after this time.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// The `Cluster` service. Its stream of changes is [`Client::leader`] and [`Client::members`].
+/// The `Cluster` service. For topology updates, use [`Client::leader`] and [`Client::members`].
 #[derive(Debug, Clone)]
 pub struct Cluster {
     client: Client,
@@ -26,11 +26,11 @@ impl Cluster {
         Self { client }
     }
 
-    /// What the replica `node` knows of itself.
+    /// Returns the status that the replica `node` reports for itself.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when it does not answer before the deadline; the message says why. Choose a short one
-    /// ([`Client::with_deadline`]) where a dead replica is to be expected.
+    /// [`Error::Unavailable`] if the replica does not respond before the deadline; the message gives the
+    /// cause. Use a short deadline ([`Client::with_deadline`]) if the replica may be down.
     pub async fn status(&self, node: NodeId) -> Result<v1::StatusResponse, Error> {
         let plan = Plan::new("Status", Target::Node(node), Effect::None, self.client.patience());
         let answer = self
@@ -42,11 +42,12 @@ impl Cluster {
         Ok(answer.await?.into_inner())
     }
 
-    /// Hands leadership to the voter `to`, or to the most advanced one; answers when it leads. When `to` does not take over, another
-    /// voter does; the answer says who.
+    /// Transfers leadership to the voter `to`, or to the most up-to-date voter, and returns the new leader.
+    /// If `to` does not take over, another voter does.
     ///
-    /// When the answer is lost, a change of leader seen before the deadline counts as success, since asking the new leader as well could move
-    /// leadership again. While the old one still leads it is asked again for `to`, which changes nothing if it is at it already.
+    /// If the response is lost, any leader change seen before the deadline counts as success, because a retry
+    /// on the new leader could move leadership again. While the old leader remains, a request with `to` is
+    /// retried; that has no effect if the transfer is already in progress.
     ///
     /// # Errors
     /// See [`Error`].
@@ -88,13 +89,14 @@ impl Cluster {
         });
         let hint = answer.await?.into_inner().leader;
         let leader = hint.as_ref().and_then(Leader::from_hint);
-        let leader = leader.ok_or_else(|| Error::protocol("leadership was handed over to nobody"))?;
+        let leader =
+            leader.ok_or_else(|| Error::protocol("the leadership transfer response names no leader"))?;
         self.client.core().topology.hinted(leader.clone());
         Ok(leader)
     }
 
-    /// Promotes learners to voters and removes members, together in one joint change; answers with the members once it is
-    /// committed. Asking again changes nothing, so it is repeated until the deadline.
+    /// Promotes learners and removes members in one joint consensus change, and returns the members once it
+    /// is committed. The request is idempotent, so the client retries it until the deadline.
     ///
     /// # Errors
     /// See [`Error`].

@@ -11,7 +11,8 @@ use crate::error::Error;
 use crate::pages::rows;
 use crate::wire::ANSWER_BYTES_MAX;
 
-/// The `Data` service. It knows collections by their ids.
+/// The `Data` service: segments and channels. It identifies collections by id. Reads are linearizable, and
+/// each write is applied at most once.
 #[derive(Debug, Clone)]
 pub struct Data {
     client: Client,
@@ -58,35 +59,35 @@ macro_rules! reads {
 }
 
 writes! {
-    /// Promises room for rows in growing segments.
+    /// Reserves rows in growing segments.
     assign_segment(AssignSegmentRequest) -> AssignSegmentResponse;
     /// Seals growing segments of a collection, so that their data nodes flush them.
     flush(FlushRequest) -> FlushResponse;
     /// Seals the growing segments of all collections.
     flush_all(FlushAllRequest) -> FlushAllResponse;
-    /// Reports what a data node has written.
+    /// Records the binlogs that a data node has written.
     save_binlog_paths(SaveBinlogPathsRequest) -> SaveBinlogPathsResponse;
-    /// Reports up to where a data node has consumed its channels.
+    /// Records how far a data node has consumed its channels.
     update_channel_checkpoint(UpdateChannelCheckpointRequest) -> UpdateChannelCheckpointResponse;
-    /// Puts segments in the place of others that hold the same rows.
+    /// Atomically replaces segments with compacted segments that hold the same rows.
     complete_compaction(CompleteCompactionRequest) -> CompleteCompactionResponse;
     /// Drops segments.
     drop_segments(DropSegmentsRequest) -> DropSegmentsResponse;
 }
 
 reads! {
-    /// Whether what was flushed is in files.
+    /// Returns whether a flush is complete.
     get_flush_state(GetFlushStateRequest) -> GetFlushStateResponse, "GetFlushState";
-    /// Segments by their ids, with their binlogs.
+    /// Returns segments by id, with their binlogs.
     get_segment_info(GetSegmentInfoRequest) -> GetSegmentInfoResponse, "GetSegmentInfo";
     /// One page of a collection's segments; see [`Data::list_segments_all`].
     list_segments(ListSegmentsRequest) -> ListSegmentsResponse, "ListSegments";
-    /// How much there is in a collection or a partition.
+    /// Returns the segment, row and byte totals of a collection or partition.
     get_collection_statistics(GetCollectionStatisticsRequest) -> GetCollectionStatisticsResponse,
         "GetCollectionStatistics";
     /// One page of the channels; see [`Data::list_channels_all`].
     list_channels(ListChannelsRequest) -> ListChannelsResponse, "ListChannels";
-    /// What a data node needs to go on with a channel.
+    /// Returns what a data node needs to resume consuming a channel.
     get_recovery_info(GetRecoveryInfoRequest) -> GetRecoveryInfoResponse, "GetRecoveryInfo";
 }
 
@@ -95,8 +96,8 @@ impl Data {
         Self { client }
     }
 
-    /// All segments that `request` asks for, page after page; its `page` is filled in. Each page is linearizable; the listing
-    /// as a whole is not.
+    /// Streams all segments that match `request`, whose `page` is ignored. Each page is linearizable; the
+    /// listing as a whole is not.
     pub fn list_segments_all(
         &self,
         request: v1::ListSegmentsRequest,
@@ -112,8 +113,8 @@ impl Data {
         })
     }
 
-    /// All channels of a collection, or of all when `collection_id` is 0, page after page. Each page is linearizable; the
-    /// listing as a whole is not.
+    /// Streams all channels of a collection, or of all collections if `collection_id` is 0. Each page is
+    /// linearizable; the listing as a whole is not.
     pub fn list_channels_all(
         &self,
         collection_id: u64,

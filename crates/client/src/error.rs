@@ -8,54 +8,55 @@ use std::fmt;
 
 use quorate_api::v1;
 
-/// What a call can end with instead of an answer.
+/// Why a call failed. The client retries transient errors until the deadline, so callers do not see those.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The cluster's answer is no. Every replica agrees, and the same request will be refused again until the state
-    /// changes.
+    /// The cluster rejected the request. Every replica reaches the same decision, and a retry is rejected too
+    /// until the state changes.
     #[error("{message} ({})", reason.as_str_name())]
     Refused {
-        /// Why, for programs.
+        /// The machine-readable reason.
         reason: v1::Reason,
-        /// Why, for people.
+        /// The human-readable reason.
         message: String,
-        /// The code that Milvus uses for this meaning (merr), 0 when it has none.
+        /// The equivalent Milvus error code (merr); 0 if there is none.
         milvus_code: u32,
     },
-    /// No answer before the deadline.
+    /// The call got no response before the deadline.
     #[error("{why}; {outcome}")]
     Unavailable {
         /// Whether the request may have been executed.
         outcome: Outcome,
-        /// What was waited for, which addresses were asked and what each said at last.
+        /// What the call was waiting for, which addresses it tried, and the last error from each.
         why: String,
     },
-    /// The request is malformed. Nothing was executed; correct the field.
+    /// The request is malformed and was not executed.
     #[error("{field}: {message}")]
     Invalid {
-        /// The field, as a path in the request.
+        /// The path of the invalid field in the request.
         field: String,
-        /// What is wrong with it.
+        /// What is wrong with the field.
         message: String,
     },
-    /// The other side does not speak this protocol as this client knows it: another program, or another version.
+    /// The server does not speak the protocol that this client expects: it is another program or an
+    /// incompatible version.
     #[error("{message}")]
     Protocol {
-        /// Who answered what.
+        /// A description of the unexpected response.
         message: String,
-        /// The cause, where there is one.
+        /// The underlying error, if any.
         #[source]
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
 }
 
-/// Whether a request that was not answered may have been executed.
+/// Whether a request that got no response may have been executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was not and will not be: whoever needs it can ask again. Reads always have this outcome.
+    /// The request was not and will not be executed, so it is safe to retry. Reads always have this outcome.
     NotExecuted,
-    /// It may have been executed, or may yet be. Look before asking again.
+    /// The request may have been executed, or may still be. Check the state before you retry.
     Unknown,
 }
 
@@ -63,7 +64,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotExecuted => "nothing was executed",
-            Self::Unknown => "whether it was executed is not known",
+            Self::Unknown => "the request may or may not have been executed",
         })
     }
 }
@@ -111,7 +112,7 @@ impl Error {
         }
     }
 
-    /// The cluster's reason, when it refused.
+    /// Returns the reason if the cluster rejected the request.
     #[must_use]
     pub fn reason(&self) -> Option<v1::Reason> {
         match self {

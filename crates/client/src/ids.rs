@@ -21,7 +21,7 @@ use crate::numbered::Unary;
 /// How long a request that callers share is tried. Each of them waits for as long as it likes.
 const SHARED_PATIENCE: Duration = Duration::from_secs(3_600);
 
-/// The `Ids` service.
+/// The `Ids` service: allocates unique ids. Ids are not ordered; a later id may be smaller.
 #[derive(Debug, Clone)]
 pub struct Ids {
     client: Client,
@@ -32,23 +32,26 @@ impl Ids {
         Self { client }
     }
 
-    /// Allocates `count` (1 to 1,000,000) consecutive ids by a write of their own: an entry of the log.
+    /// Allocates `count` (1 to 1,000,000) consecutive ids through the log, so that retries do not waste ids.
+    /// [`Self::take`] is faster.
     ///
     /// # Errors
-    /// [`Error::Refused`] when `count` is out of range; [`Error::Unavailable`] at the deadline: ids of an unknown outcome are lost,
-    /// never given to others.
+    /// [`Error::Refused`] if `count` is out of range. [`Error::Unavailable`] if the deadline expires; any ids
+    /// that were allocated are skipped and never reused.
     pub async fn allocate(&self, count: u64) -> Result<Range<u64>, Error> {
         let request = v1::AllocIdRequest { request: None, count };
         given(&self.client.write(request).await?, count)
     }
 
-    /// Takes `count` (1 to 1,000,000) consecutive ids.
+    /// Allocates `count` (1 to 1,000,000) consecutive ids from the leader's memory. Concurrent calls are
+    /// batched into shared requests.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when `count` is out of range; [`Error::Unavailable`] at the deadline, after which asking again is as good.
+    /// [`Error::Invalid`] if `count` is out of range. [`Error::Unavailable`] if the deadline expires;
+    /// retrying is safe.
     pub async fn take(&self, count: u64) -> Result<Range<u64>, Error> {
         if !(1..=IDS_PER_REQUEST_MAX).contains(&count) {
-            let range = format!("it is {count}; it must be from 1 to {IDS_PER_REQUEST_MAX}");
+            let range = format!("must be from 1 to {IDS_PER_REQUEST_MAX}, but is {count}");
             return Err(Error::invalid("count", range));
         }
         let core = self.client.core();
@@ -63,7 +66,7 @@ fn given(answer: &v1::AllocIdResponse, count: u64) -> Result<Range<u64>, Error> 
     match answer.first.checked_add(answer.count) {
         Some(end) if answer.count == count => Ok(answer.first..end),
         _ => Err(Error::protocol(format!(
-            "asked for {count} ids, the cluster gave {} from {} on",
+            "requested {count} ids, but the cluster returned {} starting at {}",
             answer.count, answer.first
         ))),
     }

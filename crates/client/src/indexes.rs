@@ -59,22 +59,22 @@ macro_rules! reads {
 writes! {
     /// Creates an index; index nodes build it afterwards.
     create_index(CreateIndexRequest) -> CreateIndexResponse;
-    /// Changes how an index is served, and tries again what had failed for good.
+    /// Changes an index's serving parameters, and retries the builds that failed permanently.
     alter_index(AlterIndexRequest) -> AlterIndexResponse;
-    /// Drops an index. Dropping what is not there is answered with `existed` false.
+    /// Drops an index. If it does not exist, the call succeeds with `existed` false.
     drop_index(DropIndexRequest) -> DropIndexResponse;
 }
 
 reads! {
-    /// One index, by its name.
+    /// Returns an index by name.
     describe_index(DescribeIndexRequest) -> DescribeIndexResponse, "DescribeIndex";
     /// One page of a collection's indexes; see [`Indexes::list_indexes_all`].
     list_indexes(ListIndexesRequest) -> ListIndexesResponse, "ListIndexes";
-    /// How far an index is.
+    /// Returns the build progress of an index.
     get_index_build_progress(GetIndexBuildProgressRequest) -> GetIndexBuildProgressResponse, "GetIndexBuildProgress";
-    /// One page of the segments of a collection and how far an index is for each.
+    /// Returns one page of an index's build states, one for each segment.
     get_segment_index_state(GetSegmentIndexStateRequest) -> GetSegmentIndexStateResponse, "GetSegmentIndexState";
-    /// How far all indexes of a collection are.
+    /// Returns the build progress of all indexes of a collection.
     get_index_statistics(GetIndexStatisticsRequest) -> GetIndexStatisticsResponse, "GetIndexStatistics";
 }
 
@@ -83,7 +83,7 @@ impl Indexes {
         Self { client }
     }
 
-    /// All indexes of a collection, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams all indexes of a collection. Each page is linearizable; the listing as a whole is not.
     pub fn list_indexes_all(
         &self,
         database: &str,
@@ -105,8 +105,8 @@ impl Indexes {
         })
     }
 
-    /// All flushed segments of a collection and how far an index is for each, page after page. Each page is linearizable; the
-    /// listing as a whole is not.
+    /// Streams an index's build state for every flushed segment of a collection. Each page is linearizable;
+    /// the listing as a whole is not.
     pub fn segment_states_all(
         &self,
         database: &str,

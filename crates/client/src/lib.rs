@@ -1,13 +1,15 @@
-//! The client of a Quorate cluster: what workers, the command line and the benches use.
+//! The Rust client for Quorate's native API (`quorate.v1`), used by workers, the command line and the
+//! benchmarks.
 //!
-//! Promises: from any one reachable address it finds the group and its leader and follows every change of leader by
-//! itself; a call meets no error that a retry can cure before its deadline is over; a write is executed at most once,
-//! however often it had to be sent (see [`Error::Unavailable`] for the one case in which its fate stays open); a
-//! session outlives the leader that opened it; a watch delivers every change once and in order.
+//! - Given one reachable address, the client discovers the cluster and follows leader changes.
+//! - It retries transient errors until the call's deadline.
+//! - Each write is applied at most once, however often it is retried. If the outcome of a write is unknown,
+//!   [`Error::Unavailable`] reports that.
+//! - A [`Session`] survives leader changes.
+//! - A [`Watch`] delivers every change once and in order.
 //!
-//! Left out on purpose: caching of what was read, but for the [`Catalog`], which a proxy asks all the time; and any knowledge of
-//! what a command means. The messages of `quorate.v1` are the vocabulary, re-exported as [`v1`]; the client fills in their request
-//! ids.
+//! Requests and responses are the `quorate.v1` messages, re-exported as [`v1`]. The client fills in their
+//! request ids. It does not cache reads, except in the [`Catalog`].
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), quorate_client::Error> {
@@ -24,8 +26,8 @@
 //! # }
 //! ```
 //!
-//! Everything runs on tokio's clock, over a [`quorate_host::Network`] and with [`quorate_host::entropy`], so that the
-//! same code runs in the deterministic simulation.
+//! The client uses tokio's clock, a [`quorate_host::Network`] and [`quorate_host::entropy`], so the same code
+//! runs in the deterministic simulation.
 
 mod builder;
 mod call;

@@ -9,13 +9,13 @@ use quorate_api::v1;
 use crate::call::Method;
 use crate::wire::{ANSWER_BYTES_MAX, Wire};
 
-/// A write of `quorate.v1` that the cluster executes at most once. Implemented for all of them; whatever its `request`
-/// field holds, the client overwrites.
+/// A `quorate.v1` write that the cluster applies at most once. Every write with a request id implements this
+/// trait. The client overwrites the message's `request` field.
 pub trait Numbered: prost::Message + Clone + sealed::Write {
-    /// What it is answered with.
+    /// The response type.
     type Answer: Send + 'static;
 
-    /// Finds the answer in the stream's message; `None` when it answers another write.
+    /// Extracts the response from a stream message; `None` if it belongs to another type of write.
     #[doc(hidden)]
     fn answer(answer: v1::write_response::Answer) -> Option<Self::Answer>;
 }

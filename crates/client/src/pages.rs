@@ -45,7 +45,7 @@ where
             .await?;
             if !next.is_empty() && next == token {
                 return Err(Error::protocol(format!(
-                    "a listing does not get past the page {token:?}"
+                    "the listing does not advance: the server returned page token {token:?} again"
                 )));
             }
             place.rows = rows.into();

@@ -11,7 +11,8 @@ use crate::error::Error;
 use crate::pages::rows;
 use crate::wire::ANSWER_BYTES_MAX;
 
-/// The `Query` service. An empty database name means "default", that of a resource group the default group.
+/// The `Query` service: loaded collections, their replicas, and resource groups. An empty database name means
+/// "default", and an empty resource group name means the default group.
 #[derive(Debug, Clone)]
 pub struct Query {
     client: Client,
@@ -58,46 +59,46 @@ macro_rules! reads {
 }
 
 writes! {
-    /// Begins to load a collection, or changes how one is loaded.
+    /// Starts loading a collection, or changes the settings of a loaded one.
     load_collection(LoadCollectionRequest) -> LoadCollectionResponse;
-    /// Releases a collection. Releasing what is not loaded is answered with `existed` false.
+    /// Releases a collection. If it is not loaded, the call succeeds with `existed` false.
     release_collection(ReleaseCollectionRequest) -> ReleaseCollectionResponse;
-    /// Begins to load some partitions.
+    /// Starts loading partitions.
     load_partitions(LoadPartitionsRequest) -> LoadPartitionsResponse;
     /// Releases some partitions.
     release_partitions(ReleasePartitionsRequest) -> ReleasePartitionsResponse;
-    /// Creates a group of query nodes.
+    /// Creates a resource group.
     create_resource_group(CreateResourceGroupRequest) -> CreateResourceGroupResponse;
-    /// Drops a group; refused while it has nodes or replicas.
+    /// Drops a resource group; rejected if it still has nodes or replicas.
     drop_resource_group(DropResourceGroupRequest) -> DropResourceGroupResponse;
-    /// Puts a query node into another group.
+    /// Moves a query node to another resource group.
     transfer_node(TransferNodeRequest) -> TransferNodeResponse;
-    /// Puts replicas of a collection into another group.
+    /// Moves replicas of a collection to another resource group.
     transfer_replica(TransferReplicaRequest) -> TransferReplicaResponse;
-    /// Nothing is moved from now on to spread it better.
+    /// Stops moving assignments to balance the load.
     suspend_balance(SuspendBalanceRequest) -> SuspendBalanceResponse;
-    /// Things are moved again to spread them better.
+    /// Resumes moving assignments to balance the load.
     resume_balance(ResumeBalanceRequest) -> ResumeBalanceResponse;
 }
 
 reads! {
-    /// How far a collection, or some partitions of it, are loaded.
+    /// Returns the load progress of a collection or of some of its partitions.
     get_load_state(GetLoadStateRequest) -> GetLoadStateResponse, "GetLoadState";
-    /// One page of what is loaded; see [`Query::show_load_collections_all`].
+    /// One page of the loaded collections; see [`Query::show_load_collections_all`].
     show_load_collections(ShowLoadCollectionsRequest) -> ShowLoadCollectionsResponse, "ShowLoadCollections";
-    /// One page of what is loaded of a collection; see [`Query::show_load_partitions_all`].
+    /// One page of a collection's loaded partitions; see [`Query::show_load_partitions_all`].
     show_load_partitions(ShowLoadPartitionsRequest) -> ShowLoadPartitionsResponse, "ShowLoadPartitions";
-    /// The copies in which a collection is served, with their nodes.
+    /// Returns the replicas of a collection and their query nodes.
     get_replicas(GetReplicasRequest) -> GetReplicasResponse, "GetReplicas";
-    /// Whom to ask for a search in each shard.
+    /// Returns the leaders of each shard, which receive search requests.
     get_shard_leaders(GetShardLeadersRequest) -> GetShardLeadersResponse, "GetShardLeaders";
     /// One page of the segments of a replica; see [`Query::list_loaded_segments_all`].
     list_loaded_segments(ListLoadedSegmentsRequest) -> ListLoadedSegmentsResponse, "ListLoadedSegments";
-    /// All groups of query nodes.
+    /// Returns all resource groups.
     list_resource_groups(ListResourceGroupsRequest) -> ListResourceGroupsResponse, "ListResourceGroups";
-    /// One group, with its nodes.
+    /// Returns a resource group and its query nodes.
     describe_resource_group(DescribeResourceGroupRequest) -> DescribeResourceGroupResponse, "DescribeResourceGroup";
-    /// Whether things are moved to spread them better.
+    /// Returns whether balancing is suspended.
     check_balance_status(CheckBalanceStatusRequest) -> CheckBalanceStatusResponse, "CheckBalanceStatus";
 }
 
@@ -127,11 +128,14 @@ macro_rules! listings {
 }
 
 listings! {
-    /// The loaded collections of a database, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams the loaded collections of a database. Each page is linearizable; the listing as a whole is
+    /// not.
     show_load_collections_all(ShowLoadCollectionsRequest) -> LoadedCollection, show_load_collections, collections;
-    /// The loaded partitions of a collection, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams the loaded partitions of a collection. Each page is linearizable; the listing as a whole is
+    /// not.
     show_load_partitions_all(ShowLoadPartitionsRequest) -> LoadedPartition, show_load_partitions, partitions;
-    /// The segments of a replica, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams the segments of a collection replica. Each page is linearizable; the listing as a whole is
+    /// not.
     list_loaded_segments_all(ListLoadedSegmentsRequest) -> LoadedSegment, list_loaded_segments, segments;
 }
 

@@ -12,7 +12,8 @@ use crate::error::Error;
 use crate::pages::rows;
 use crate::wire::ANSWER_BYTES_MAX;
 
-/// The `Root` service. An empty database name means "default".
+/// The `Root` service: databases, collections, partitions and aliases. An empty database name means
+/// "default". Reads are linearizable, and each write is applied at most once.
 #[derive(Debug, Clone)]
 pub struct Root {
     client: Client,
@@ -61,15 +62,16 @@ macro_rules! reads {
 writes! {
     /// Creates a database.
     create_database(CreateDatabaseRequest) -> CreateDatabaseResponse;
-    /// Drops a database; refused while it has collections.
+    /// Drops a database; rejected if it still has collections.
     drop_database(DropDatabaseRequest) -> DropDatabaseResponse;
-    /// Merges properties of a database.
+    /// Sets and removes properties of a database.
     alter_database(AlterDatabaseRequest) -> AlterDatabaseResponse;
     /// Creates a collection.
     create_collection(CreateCollectionRequest) -> CreateCollectionResponse;
-    /// Drops a collection, not by alias. Dropping what is not there is answered with `existed` false.
+    /// Drops a collection by name, not by alias. If it does not exist, the call succeeds with `existed`
+    /// false.
     drop_collection(DropCollectionRequest) -> DropCollectionResponse;
-    /// Merges properties of a collection, or changes its description.
+    /// Sets and removes properties of a collection, or changes its description.
     alter_collection(AlterCollectionRequest) -> AlterCollectionResponse;
     /// Renames a collection, or moves it to another database.
     rename_collection(RenameCollectionRequest) -> RenameCollectionResponse;
@@ -117,7 +119,7 @@ impl Root {
         Self { client }
     }
 
-    /// All databases, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams all databases. Each page is linearizable; the listing as a whole is not.
     pub fn list_databases_all(&self) -> impl Stream<Item = Result<v1::Database, Error>> + Send + use<> {
         let root = self.clone();
         rows(move |page| {
@@ -131,7 +133,7 @@ impl Root {
         })
     }
 
-    /// All collections of a database, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams all collections of a database. Each page is linearizable; the listing as a whole is not.
     pub fn list_collections_all(
         &self,
         database: &str,
@@ -149,7 +151,7 @@ impl Root {
         })
     }
 
-    /// All partitions of a collection, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams all partitions of a collection. Each page is linearizable; the listing as a whole is not.
     pub fn list_partitions_all(
         &self,
         database: &str,
@@ -171,7 +173,7 @@ impl Root {
         })
     }
 
-    /// All aliases of a collection, or of a database when `collection` is empty, page after page. Each page is
+    /// Streams all aliases of a collection, or of a database if `collection` is empty. Each page is
     /// linearizable; the listing as a whole is not.
     pub fn list_aliases_all(
         &self,

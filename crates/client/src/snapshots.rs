@@ -20,7 +20,7 @@ pub struct Snapshots {
     client: Client,
 }
 
-/// A backup on its way.
+/// A backup that is being downloaded.
 #[derive(Debug)]
 pub struct Saving {
     /// Held, so that the connection lives on.
@@ -34,7 +34,8 @@ impl Snapshots {
         Self { client }
     }
 
-    /// Begins a backup of the present state. The client's deadline is for its beginning, and then for each chunk.
+    /// Starts a backup of the current state. The client's deadline applies to the start and then to each
+    /// chunk separately.
     ///
     /// # Errors
     /// See [`Error`].
@@ -59,27 +60,28 @@ impl Snapshots {
         };
         match saving.part().await? {
             Some(Part::Summary(summary)) => saving.summary = summary,
-            _ => return Err(Error::protocol("a backup does not begin with its summary")),
+            _ => return Err(Error::protocol("the backup stream did not start with a summary")),
         }
         Ok(saving)
     }
 }
 
 impl Saving {
-    /// What it will hold.
+    /// Returns a summary of the backup's contents.
     #[must_use]
     pub fn summary(&self) -> &v1::SnapshotSummary {
         &self.summary
     }
 
-    /// The next bytes of the file; `None` after the last.
+    /// Returns the next chunk of the file, or `None` after the last.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when the replica went away or fell silent: what came is of no use then.
+    /// [`Error::Unavailable`] if the replica disconnects or stops sending. Discard the chunks received so
+    /// far.
     pub async fn chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         match self.part().await? {
             Some(Part::Chunk(chunk)) => Ok(Some(chunk)),
-            Some(Part::Summary(_)) => Err(Error::protocol("a backup has its summary in the middle")),
+            Some(Part::Summary(_)) => Err(Error::protocol("the backup stream contains a second summary")),
             None => Ok(None),
         }
     }
@@ -87,19 +89,19 @@ impl Saving {
     async fn part(&mut self) -> Result<Option<Part>, Error> {
         let broken = |why: String| Error::Unavailable {
             outcome: Outcome::NotExecuted,
-            why: format!("the backup broke off: {why}"),
+            why: format!("the backup was interrupted: {why}"),
         };
         let patience = self.client.patience();
         match timeout(patience, self.stream.message()).await {
             Ok(Ok(Some(message))) => match message.part {
                 Some(part) => Ok(Some(part)),
                 None => Err(Error::protocol(
-                    "a backup has a part that this client does not know",
+                    "the backup stream contains a message that this client does not support",
                 )),
             },
             Ok(Ok(None)) => Ok(None),
             Ok(Err(status)) => Err(broken(words(&status))),
-            Err(_) => Err(broken(format!("nothing came for {patience:?}"))),
+            Err(_) => Err(broken(format!("received no data for {patience:?}"))),
         }
     }
 }

@@ -16,20 +16,22 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::wire::ANSWER_BYTES_MAX;
 
-/// The `StaleRoot` service.
+/// The `StaleRoot` service: catalog reads from any replica. A response reflects a state that the cluster once
+/// had, identified by its [`v1::ReadPosition`]. Consecutive reads may go to different replicas, so a later
+/// read may see an older state. Use [`crate::Root`] for the latest state.
 #[derive(Debug, Clone)]
 pub struct StaleRoot {
     client: Client,
     target: Target,
 }
 
-/// An answer and its age.
+/// The response to a stale read, and its age.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stale<T> {
-    /// What was asked for.
+    /// The response.
     pub answer: T,
-    /// How long ago the replica last heard from the leader, zero on the leader: a bound of the answer's age while the
-    /// network is healthy. `None` when the replica does not say.
+    /// The time since the replica last heard from the leader; zero on the leader. It bounds the staleness
+    /// while the network is healthy. `None` if the replica does not report it.
     pub leader_contact: Option<Duration>,
 }
 
@@ -89,7 +91,7 @@ impl StaleRoot {
         Self { client, target }
     }
 
-    /// The same reads from this replica only.
+    /// Returns a handle that reads from this replica only.
     #[must_use]
     pub fn at(&self, node: NodeId) -> Self {
         Self {

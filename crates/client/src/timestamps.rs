@@ -22,7 +22,8 @@ use crate::error::{Error, Outcome};
 use crate::topology::Route;
 use crate::wire::Wire;
 
-/// The `Timestamps` service.
+/// The `Timestamps` service. A timestamp is larger than every timestamp that any client had received before
+/// it was requested, even across leader changes. Concurrent calls are batched into shared requests.
 #[derive(Debug, Clone)]
 pub struct Timestamps {
     client: Client,
@@ -33,7 +34,7 @@ impl Timestamps {
         Self { client }
     }
 
-    /// Takes one.
+    /// Allocates one timestamp.
     ///
     /// # Errors
     /// See [`Self::take`].
@@ -41,14 +42,15 @@ impl Timestamps {
         Ok(Timestamp(self.take(1).await?.start))
     }
 
-    /// Takes `count` (1 to 262,144) consecutive ones, as numbers: [`Timestamp`] tells their parts.
+    /// Allocates `count` (1 to 262,144) consecutive timestamps as raw numbers; [`Timestamp`] decodes them.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when `count` is out of range; [`Error::Refused`] when the cluster is of an older release, or its leader's
-    /// clock cannot be right; [`Error::Unavailable`] at the deadline, after which asking again is as good.
+    /// [`Error::Invalid`] if `count` is out of range. [`Error::Refused`] if the cluster's feature level is
+    /// too low or the leader's clock is implausible. [`Error::Unavailable`] if the deadline expires; retrying
+    /// is safe.
     pub async fn take(&self, count: u32) -> Result<Range<u64>, Error> {
         if !(1..=TIMESTAMPS_PER_REQUEST_MAX).contains(&count) {
-            let range = format!("it is {count}; it must be from 1 to {TIMESTAMPS_PER_REQUEST_MAX}");
+            let range = format!("must be from 1 to {TIMESTAMPS_PER_REQUEST_MAX}, but is {count}");
             return Err(Error::invalid("count", range));
         }
         let core = self.client.core();
@@ -89,7 +91,8 @@ impl Asking {
     fn taken(&mut self, first: u64, count: u64) -> Result<u64, Error> {
         if first < self.floor {
             return Err(Error::protocol(format!(
-                "the cluster gave timestamp {first} after {}: was it restored from a backup? Start this client again to go on",
+                "the cluster returned timestamp {first} after {}: was it restored from a backup? Restart \
+                 this client to continue",
                 self.floor - 1
             )));
         }
@@ -107,7 +110,7 @@ impl Asking {
             Verdict::Final(error) | Verdict::Foreign(error) => return Err(error),
             Verdict::ClientUnknown | Verdict::RequestForgotten => {
                 return Err(Error::protocol(
-                    "AllocTimestamp carries no request id, and yet the cluster did not know it",
+                    "AllocTimestamp has no request id, but the cluster rejected its request id as unknown",
                 ));
             }
         }
@@ -143,7 +146,7 @@ impl Giver for Asking {
 
 /// Asks on the stream that is open, or on a new one when that leads elsewhere.
 async fn ask(stream: &mut Option<Stream>, route: &Route, count: u64) -> Result<u64, Status> {
-    let ended = || Status::unavailable("the stream of timestamps was ended");
+    let ended = || Status::unavailable("the timestamp stream was closed");
     let request = v1::AllocTimestampRequest {
         count: u32::try_from(count).unwrap_or(u32::MAX),
     };
@@ -170,7 +173,10 @@ async fn ask(stream: &mut Option<Stream>, route: &Route, count: u64) -> Result<u
     };
     let answer = stream.answers.message().await?.ok_or_else(ended)?;
     if u64::from(answer.count) != count {
-        let said = format!("{count} timestamps were asked for, {} were given", answer.count);
+        let said = format!(
+            "requested {count} timestamps, but the cluster returned {}",
+            answer.count
+        );
         return Err(Status::unknown(said));
     }
     Ok(answer.first)

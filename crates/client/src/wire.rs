@@ -54,7 +54,7 @@ fn check(headers: &mut http::HeaderMap) {
         .get(DETAILS)
         .is_some_and(|value| !is_base64(value.as_bytes()));
     if broken {
-        tracing::warn!("an answer's {DETAILS} is not base64; its details are ignored");
+        tracing::warn!("the {DETAILS} header of a response is not base64; ignoring its error details");
         headers.remove(DETAILS);
     }
 }

@@ -11,7 +11,8 @@ use crate::error::Error;
 use crate::pages::rows;
 use crate::wire::ANSWER_BYTES_MAX;
 
-/// The `Workers` service.
+/// The `Workers` service: inspects and controls assignments. Reads are linearizable. Changes are idempotent,
+/// so the client retries them until the deadline.
 #[derive(Debug, Clone)]
 pub struct Workers {
     client: Client,
@@ -42,17 +43,17 @@ macro_rules! calls {
 }
 
 calls! {
-    /// One page of the workers that take work; see [`Workers::list_all`].
+    /// One page of the workers that accept assignments; see [`Workers::list_all`].
     list_workers(ListWorkersRequest) -> ListWorkersResponse, "ListWorkers";
-    /// One worker, and one page of what it was given; see [`Workers::assignments_all`].
+    /// One worker and one page of its assignments; see [`Workers::assignments_all`].
     describe_worker(DescribeWorkerRequest) -> DescribeWorkerResponse, "DescribeWorker";
-    /// Empties a worker before it stops.
+    /// Moves all assignments off a worker before it stops.
     drain(DrainRequest) -> DrainResponse, "Drain";
-    /// Lets a worker that was drained take work again.
+    /// Lets a drained worker receive assignments again.
     resume(ResumeRequest) -> ResumeResponse, "Resume";
-    /// Moves a work to a worker.
+    /// Moves an assignment to a worker.
     move_work(MoveWorkRequest) -> MoveWorkResponse, "MoveWork";
-    /// Says why works are where they are.
+    /// Explains why assignments are on their workers, or what they are waiting for.
     explain(ExplainRequest) -> ExplainResponse, "Explain";
 }
 
@@ -61,7 +62,7 @@ impl Workers {
         Self { client }
     }
 
-    /// All workers that take work, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams all workers that accept assignments. Each page is linearizable; the listing as a whole is not.
     pub fn list_all(&self) -> impl Stream<Item = Result<v1::WorkerInfo, Error>> + Send + use<> {
         let workers = self.clone();
         rows(move |page| {
@@ -74,7 +75,7 @@ impl Workers {
         })
     }
 
-    /// All that a worker was given, page after page. Each page is linearizable; the listing as a whole is not.
+    /// Streams all assignments of a worker. Each page is linearizable; the listing as a whole is not.
     pub fn assignments_all(
         &self,
         worker: &v1::WhichWorker,

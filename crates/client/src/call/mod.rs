@@ -101,7 +101,7 @@ pub(crate) fn check_size(message: &impl prost::Message) -> Result<(), Error> {
     if bytes > REQUEST_BYTES_MAX {
         return Err(Error::invalid(
             "request",
-            format!("it has {bytes} bytes; at most {REQUEST_BYTES_MAX} are taken: send less at once"),
+            format!("{bytes} bytes exceeds the limit of {REQUEST_BYTES_MAX}; send smaller requests"),
         ));
     }
     Ok(())
@@ -125,7 +125,7 @@ impl Core {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(Stop::Error(error))) => Err(error),
             Ok(Err(Stop::Unnumbered { .. })) => Err(Error::protocol(format!(
-                "{} carries no request id, and yet the cluster did not know it",
+                "{} has no request id, but the cluster rejected its request id as unknown",
                 plan.name
             ))),
             Err(_) => Err(self.given_up(&plan, &trail)),
@@ -164,10 +164,10 @@ impl Core {
                 Flown::Overtaken => {
                     trail.failed(
                         &route.address,
-                        "nothing, until another replica led".to_owned(),
+                        "no response before the leader changed".to_owned(),
                         true,
                     );
-                    self.may_repeat(plan, trail, "another replica took over")?;
+                    self.may_repeat(plan, trail, "the leader changed")?;
                 }
                 Flown::Closed => return Err(Stop::Error(Error::closed(trail.outcome()))),
             }

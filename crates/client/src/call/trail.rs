@@ -63,14 +63,14 @@ impl Trail {
 
     /// The error for a call that waited for `waited`; `replicas` says what is known of them now.
     pub(crate) fn given_up(&self, call: &str, waited: Duration, replicas: &str) -> Error {
-        let mut why = format!("{call} got no answer within {waited:?}");
+        let mut why = format!("{call} got no response within {waited:?}");
         for (address, (times, words)) in &self.said {
             why.push_str(&format!(
-                "; {address} was asked {times} times and said at last: {words}"
+                "; {address} was tried {times} times, last error: {words}"
             ));
         }
         if self.in_flight {
-            why.push_str("; the last attempt is still on its way");
+            why.push_str("; the last attempt is still in flight");
         }
         why.push_str(&format!("; now {replicas}"));
         Error::Unavailable {
@@ -83,7 +83,7 @@ impl Trail {
     pub(crate) fn ended(&self, call: &str, why: &str) -> Error {
         Error::Unavailable {
             outcome: self.outcome(),
-            why: format!("{call} was not answered and cannot be repeated safely: {why}"),
+            why: format!("{call} got no response and cannot be retried safely: {why}"),
         }
     }
 }
@@ -135,12 +135,12 @@ mod tests {
         let error = trail.given_up(
             "CreateDatabase",
             Duration::from_secs(10),
-            "b:2 has not answered yet",
+            "b:2 has not responded yet",
         );
         assert_eq!(
             error.to_string(),
-            "CreateDatabase got no answer within 10s; a:1 was asked 2 times and said at last: connection refused; \
-             now b:2 has not answered yet; nothing was executed"
+            "CreateDatabase got no response within 10s; a:1 was tried 2 times, last error: connection \
+             refused; now b:2 has not responded yet; nothing was executed"
         );
         for address in 0..1000 {
             trail.failed(&address.to_string(), String::new(), true);

@@ -44,7 +44,7 @@ impl Verdict {
             Ok(Some(kind)) => Self::of_detail(kind, status),
             Ok(None) => Self::of_code(status),
             Err(error) => Self::Foreign(Error::Protocol {
-                message: format!("an answer cannot be read: {}", words(status)),
+                message: format!("cannot decode a response: {}", words(status)),
                 source: Some(Box::new(error)),
             }),
         }
@@ -265,7 +265,7 @@ mod tests {
             (
                 "garbage for details",
                 Status::with_details(Code::Aborted, "x", vec![0xff; 9].into()),
-                "Foreign(Protocol { message: \"an answer cannot be read: Aborted, x\"",
+                "Foreign(Protocol { message: \"cannot decode a response: Aborted, x\"",
                 true,
             ),
         ];

@@ -4,25 +4,24 @@ use std::collections::BTreeMap;
 
 use quorate_api::v1;
 
-/// Everything that the catalog knows of a collection, of one revision. It never changes; look the collection up again to see what is
-/// new.
+/// An immutable view of a collection at one revision. Look the collection up again to see later changes.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct CatalogCollection {
-    /// Its schema, shards and aliases, and all else that it is.
+    /// The collection's schema, shards, aliases and other metadata.
     pub collection: v1::Collection,
-    /// The ids of its partitions, by name.
+    /// Partition ids, by name.
     pub partitions: BTreeMap<String, u64>,
-    /// Its indexes, by name.
+    /// Indexes, by name.
     pub indexes: BTreeMap<String, v1::IndexInfo>,
-    /// What of it is loaded, and in which replicas; `None`: nothing.
+    /// The loaded partitions and their replicas; `None` if the collection is not loaded.
     pub load: Option<v1::Load>,
-    /// Whom to ask for a search, by shard, as `GetShardLeaders` answers; none while nothing is loaded.
+    /// The leaders of each shard, as `GetShardLeaders` returns them; empty if the collection is not loaded.
     pub shard_leaders: Vec<v1::ShardLeaders>,
 }
 
 impl CatalogCollection {
-    /// Whether a partition is loaded: it is served, or will be. `GetLoadState` tells how far it is.
+    /// Whether a partition is loaded or being loaded. `GetLoadState` reports the progress.
     #[must_use]
     pub fn is_loaded(&self, partition_id: u64) -> bool {
         self.load
@@ -30,7 +29,7 @@ impl CatalogCollection {
             .is_some_and(|load| load.partition_ids.contains(&partition_id) != load.all_but)
     }
 
-    /// Whether every shard has a leader to ask.
+    /// Whether every shard has a leader.
     #[must_use]
     pub fn is_searchable(&self) -> bool {
         let has_leader = |shard: &v1::ShardLeaders| !shard.leaders.is_empty();

@@ -86,7 +86,7 @@ async fn follow(topology: &Topology, known: &watch::Sender<Known>, mut wanted: w
                 known.send_modify(|known| known.take(heard, revision, complete_at));
             }
             Some(Err(error)) => {
-                tracing::warn!(%error, "the catalog cannot follow the cluster");
+                tracing::warn!(%error, "the catalog cache cannot watch the cluster");
                 known.send_modify(|known| known.trouble = Some(error.to_string()));
                 sleep(REFUSED_PAUSE).await;
             }

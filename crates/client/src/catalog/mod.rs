@@ -33,12 +33,20 @@ const AGE_MAX: Duration = Duration::from_secs(15);
 /// A revision that is waited for is asked for again after this time, in case somebody else's question took the place of this one.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// An in-memory cache of the catalog, for proxies that look up collections on every request.
+///
+/// A watch keeps the cache up to date, across replica failures and history compaction. Each lookup sees one
+/// complete revision, and never an older one than the previous lookup. Lookups fail when the cache is too
+/// stale; see [`Self::with_age_max`]. All handles of a client share one cache, which lives until the client
+/// is closed.
+///
+/// The cache holds the whole catalog: about 1.6 kB for a collection with five fields, and 70 bytes for a
+/// partition. It does not hold segments or load progress.
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
 /// let catalog = client.catalog();
-/// // Once at the start, and whenever somebody names what is not there: it may be new.
+/// // Refresh at startup, and after a lookup misses: the collection may be new.
 /// catalog.refresh().await?;
 /// if let Some(books) = catalog.collection("default", "books")? {
 ///     for shard in &books.shard_leaders {
@@ -55,13 +63,14 @@ pub struct Catalog {
     age_max: Duration,
 }
 
-/// How far the catalog has come.
+/// The revision and staleness of a [`Catalog`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CatalogStanding {
-    /// All changes up to this revision are in it; 0 while it knows nothing.
+    /// The cache includes all changes up to this revision; 0 before the initial state has arrived.
     pub revision: u64,
-    /// All changes that are older than this are in it, while the network is healthy: five seconds at most as long as the catalog is in
-    /// touch with the cluster. `None` until it has heard of the latest state once.
+    /// The cache includes all changes older than this, provided that the network is healthy. It is at most
+    /// five seconds while the cache is connected to the cluster, and `None` until the cache has caught up for
+    /// the first time.
     pub age: Option<Duration>,
 }
 
@@ -76,7 +85,8 @@ impl Catalog {
         }
     }
 
-    /// The same catalog for callers who bear answers of this age; 15 seconds unless they say so. [`Duration::MAX`] stands for any.
+    /// Returns a handle to the same cache that tolerates this much staleness. The default is 15 seconds;
+    /// [`Duration::MAX`] means no limit.
     #[must_use]
     pub fn with_age_max(&self, age_max: Duration) -> Self {
         Self {
@@ -85,16 +95,17 @@ impl Catalog {
         }
     }
 
-    /// A collection by its name or an alias; an empty database name stands for the default one. `None`: there was none at the
-    /// catalog's revision.
+    /// Looks up a collection by name or alias. An empty database name means the default database. Returns
+    /// `None` if the collection does not exist at the cached revision.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when the catalog is out of touch for too long, or knows nothing yet; it says for how long, and why.
+    /// [`Error::Unavailable`] if the cache is too stale or has not been filled yet. The message gives its age
+    /// and the cause.
     pub fn collection(&self, database: &str, name: &str) -> Result<Option<Arc<CatalogCollection>>, Error> {
         self.look(|book| book.find(database, name))
     }
 
-    /// A collection by its id.
+    /// Looks up a collection by id.
     ///
     /// # Errors
     /// See [`Self::collection`].
@@ -102,16 +113,17 @@ impl Catalog {
         self.look(|book| book.get(id))
     }
 
-    /// How far it has come. What is looked up afterwards is of this revision or a later one.
+    /// Returns the cache's revision and staleness. Later lookups see this revision or a newer one.
     #[must_use]
     pub fn standing(&self) -> CatalogStanding {
         self.following.known.borrow().standing()
     }
 
-    /// Waits until all changes up to `revision` are in the catalog: read what somebody else has read, whose answer has this revision.
+    /// Waits until the cache includes all changes up to `revision`. Pass the revision from another client's
+    /// response to see what that client saw.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] at the client's deadline.
+    /// [`Error::Unavailable`] if the client's deadline expires.
     pub async fn reached(&self, revision: u64) -> Result<(), Error> {
         let deadline = Instant::now() + self.client.patience();
         let (mut known, mut views) = (
@@ -135,11 +147,11 @@ impl Catalog {
         }
     }
 
-    /// Waits until everything that was acknowledged before this call, to whomever, is in the catalog: read your own writes. It asks
-    /// the leader where it stands. Gives the revision.
+    /// Waits until the cache includes every write that was acknowledged to any client before this call. Reads
+    /// the current revision from the leader, and returns it.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] at the client's deadline.
+    /// [`Error::Unavailable`] if the client's deadline expires.
     pub async fn refresh(&self) -> Result<u64, Error> {
         let (asked, request) = (Instant::now(), v1::HasCollectionRequest::default());
         let answer = self.client.root().has_collection(request).await?;
@@ -160,8 +172,8 @@ impl Catalog {
             return Ok(find(&known.book));
         }
         let why = match age {
-            Some(age) => format!("the catalog has not heard of the latest state for {age:.1?}"),
-            None => "the catalog has not heard of the latest state yet; refresh it first".to_owned(),
+            Some(age) => format!("the catalog cache has been out of sync for {age:.1?}"),
+            None => "the catalog cache has not synced yet; refresh it first".to_owned(),
         };
         Err(self.unavailable(&known, &why))
     }

@@ -73,7 +73,7 @@ impl Counter {
                     // What was taken and not handed over is missed by nobody.
                     outcome: Outcome::NotExecuted,
                     why: format!(
-                        "{name} got no answer within {:?}; now {}",
+                        "{name} got no response within {:?}; now {}",
                         client.patience(),
                         client.core().topology.describe()
                     ),
@@ -81,8 +81,11 @@ impl Counter {
             }
         };
         let end = first.checked_add(count);
-        let end =
-            end.ok_or_else(|| Error::protocol(format!("{name}: there are no {count} from {first} on")))?;
+        let end = end.ok_or_else(|| {
+            Error::protocol(format!(
+                "{name}: a range of {count} starting at {first} overflows"
+            ))
+        })?;
         Ok(first..end)
     }
 }

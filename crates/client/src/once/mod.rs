@@ -170,7 +170,7 @@ impl Core {
             .turn
             .acquire()
             .await
-            .map_err(|_| Error::protocol("the turn to register is gone"))?;
+            .map_err(|_| Error::protocol("the client's registration lock was closed"))?;
         if let Some(registered) = self.once.current() {
             return Ok(registered);
         }
@@ -183,7 +183,7 @@ impl Core {
         let answer = self.call(plan, request, REGISTER).await?.into_inner();
         let registered = Arc::new(Registered::new(client, answer.answers_max));
         *lock(&self.once.current) = Some(Arc::clone(&registered));
-        tracing::debug!(%client, "registered");
+        tracing::debug!(%client, "registered the client with the cluster");
         Ok(registered)
     }
 
@@ -216,7 +216,7 @@ impl Core {
                         self.once.forgotten(&number);
                     }
                     if trail.may_be_executed() {
-                        let why = "the cluster has forgotten this client while the write was under way";
+                        let why = "the cluster evicted this client while the write was in flight";
                         return Err(trail.ended(plan.name, why));
                     }
                 }
@@ -229,7 +229,8 @@ impl Core {
 /// The error for a write that has used up its numbers.
 pub(crate) fn never_known(call: &str) -> Error {
     Error::protocol(format!(
-        "{call}: the cluster registers this client and does not know it, {NUMBERS_MAX} times in a row"
+        "{call}: the cluster registered this client and then rejected it as unknown, {NUMBERS_MAX} times \
+         in a row"
     ))
 }
 

@@ -74,7 +74,7 @@ pub(super) async fn attach(
     delay: Duration,
     open: v1::OpenSession,
 ) -> Attempt {
-    let overtaken = || Attempt::Again(format!("{} was overtaken by another leader", route.address));
+    let overtaken = || Attempt::Again(format!("the leader changed while attaching to {}", route.address));
     match router.hold(&route, delay).await {
         Flown::Landed(()) => {}
         Flown::Overtaken => return overtaken(),
@@ -102,7 +102,7 @@ pub(super) async fn attach(
         Flown::Landed(Err(_)) => {
             router.failed(&route);
             return Attempt::Again(format!(
-                "{} did not answer within {ANSWER_TIMEOUT:?}",
+                "{} did not respond within {ANSWER_TIMEOUT:?}",
                 route.address
             ));
         }
@@ -121,7 +121,7 @@ pub(super) async fn attach(
             Ending::Fenced if resumes => Attempt::Fenced,
             Ending::Moved(hint) => {
                 router.redirected(&route, hint, topology);
-                Attempt::Again(format!("{} does not lead any more", route.address))
+                Attempt::Again(format!("{} is no longer the leader", route.address))
             }
             Ending::Closed | Ending::Fenced => {
                 router.failed(&route);
@@ -134,7 +134,7 @@ pub(super) async fn attach(
         Some(_) | None => {
             router.failed(&route);
             Attempt::Again(format!(
-                "{} answered with something else than `opened`",
+                "the first response from {} was not `opened`",
                 route.address
             ))
         }
@@ -161,5 +161,5 @@ async fn judge(
             router.failed(route);
         }
     }
-    Attempt::Again(format!("{} said: {}", route.address, words(status)))
+    Attempt::Again(format!("{} returned: {}", route.address, words(status)))
 }

@@ -92,12 +92,12 @@ impl Keeper {
             let attended = Box::pin(self.attend(&mut attached));
             let end = match router.fly(&route, attended).await {
                 Flown::Landed(end) => end,
-                Flown::Overtaken => End::Lost("another replica leads".to_owned()),
+                Flown::Overtaken => End::Lost("the leader changed".to_owned()),
                 Flown::Closed => End::Abandoned,
             };
             match end {
                 End::Lost(why) => {
-                    tracing::debug!(session = self.id, why, "a session's stream is lost");
+                    tracing::debug!(session = self.id, why, "lost the session stream");
                     router.failed(&route);
                 }
                 End::Moved(hint) => router.redirected(&route, hint, &self.core.topology),
@@ -125,7 +125,7 @@ impl Keeper {
                 asked_to_close = true;
                 let close = request(attach_request::Kind::Close(v1::CloseSession {}));
                 if stream.requests.try_send(close).is_err() {
-                    return End::Lost("requests are not taken any more".to_owned());
+                    return End::Lost("the stream no longer accepts requests".to_owned());
                 }
             }
             let overdue = self.life.overdue();
@@ -152,7 +152,7 @@ impl Keeper {
                         // Opened twice: no harm in it.
                         attach_response::Kind::Opened(_) => {}
                     },
-                    Ok(_) => return End::Lost("the stream was ended".to_owned()),
+                    Ok(_) => return End::Lost("the server closed the stream".to_owned()),
                     Err(status) => return match Verdict::of(&status) {
                         Verdict::Redirected(hint) => End::Moved(hint),
                         _ => End::Lost(crate::call::words(&status)),
@@ -165,15 +165,15 @@ impl Keeper {
                 () = sleep_until(self.life.due()) => {
                     let keep_alive = request(attach_request::Kind::KeepAlive(v1::KeepAlive {}));
                     if stream.requests.try_send(keep_alive).is_err() {
-                        return End::Lost("requests are not taken any more".to_owned());
+                        return End::Lost("the stream no longer accepts requests".to_owned());
                     }
                     self.life.sent(Instant::now());
                 }
                 word = word(desk.as_deref()) => if stream.requests.try_send(request(word)).is_err() {
-                    return End::Lost("requests are not taken any more".to_owned());
+                    return End::Lost("the stream no longer accepts requests".to_owned());
                 },
                 () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
-                    return End::Lost("keep-alives are not answered".to_owned());
+                    return End::Lost("keepalives got no response".to_owned());
                 }
             }
         }
@@ -210,9 +210,11 @@ impl Keeper {
                     return None;
                 }
                 Attempt::Refused(error) => {
-                    tracing::warn!(session = self.id, %error, "a session could not be resumed; trying again");
+                    tracing::warn!(session = self.id, %error, "cannot resume the session; retrying");
                 }
-                Attempt::Again(why) => tracing::debug!(session = self.id, why, "a session was not resumed"),
+                Attempt::Again(why) => {
+                    tracing::debug!(session = self.id, why, "an attempt to resume the session failed")
+                }
             }
         }
     }

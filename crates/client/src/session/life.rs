@@ -10,21 +10,21 @@ use std::time::Duration;
 use quorate_types::limits::{OTHERS_FIRST_MS_MAX, SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN};
 use tokio::time::Instant;
 
-/// What a worker may do now. See [`crate::Session`] for the rules.
+/// The state of a session. See [`crate::Session`] for what a worker may do in each state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionState {
-    /// Not opened yet: there is no epoch, so there is no work.
+    /// The session is not open yet and has no epoch.
     Connecting,
     /// The cluster confirms the session.
     Ready,
-    /// Nobody confirms the session at the moment.
+    /// The client has lost its stream to the leader and is trying to resume the session.
     Jeopardy {
         /// When the last stream was lost.
         since: Instant,
     },
-    /// The session is over and its work is or will be with others.
+    /// The session has ended, and its work has been or will be reassigned.
     Fenced,
-    /// The session was closed, or is no longer kept by this client.
+    /// The session was closed, or this client no longer keeps it alive.
     Closed,
 }
 

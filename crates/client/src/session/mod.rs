@@ -1,24 +1,8 @@
-//! Sessions: a worker's presence in the cluster, fenced by an epoch.
+//! Worker sessions, fenced by epochs. [`Session`] documents what a worker may do in each state.
 //!
-//! Promises: the session outlives the leader that opened it. When its stream breaks, the keeper resumes it with the
-//! same id and epoch at whoever leads, jittered, because thousands of workers do so at once.
-//!
-//! # What a worker may do
-//!
-//! | State | Work |
-//! |---|---|
-//! | `Connecting` | None: there is no epoch. |
-//! | `Ready` | Everything. Every effect outside the worker's memory carries the epoch, or is guarded by it. |
-//! | `Jeopardy` | Go on: serve reads, finish what was begun, retry reports. Nothing is lost if the session is resumed, and effects that carry the epoch are refused if it was not. Do not begin work that is exclusive and that no epoch guards: after a short grace the cluster may count the worker as dead and give its work to others. |
-//! | `Fenced` | Stop at once; drop what is unfinished. Others have the work. Open a new session to go on. |
-//! | `Closed` | As after `Fenced`. |
-//!
-//! Only the cluster's word fences: a refused resume, or the notice that a later session took over. A ttl that runs out
-//! here while no leader can be asked leaves the session in `Jeopardy`: a new leader grants every session a full ttl, so
-//! it may well go on. [`Session::confirmed_until`] tells cautious workers how long the cluster's promise not to let it
-//! expire for want of keep-alives certainly holds; it does not cover the grace after a broken stream.
-//!
-//! Left out on purpose: what a worker is to hold, which the same stream carries; see [`crate::Worker`].
+//! A session survives leader changes. When its stream breaks, the keepalive task resumes it on the current
+//! leader with the same id and epoch, after a random delay because thousands of workers may reconnect at
+//! once. The same stream carries the worker's assignments; see [`crate::Worker`].
 
 mod attach;
 mod keeper;
@@ -58,10 +42,26 @@ pub struct OpenSession {
     desk: Option<Arc<Desk>>,
 }
 
-/// An open session. See the module for what its states permit.
+/// An open worker session. The client keeps it alive and resumes it after a leader change.
 ///
-/// Dropping it without [`Session::close`] looks to the cluster like a crash of the worker: the session ends after a
-/// short grace.
+/// Dropping it without [`Session::close`] looks like a worker crash to the cluster: the session ends after a
+/// short grace period.
+///
+/// # What a worker may do in each state
+///
+/// - `Connecting`: nothing, because there is no epoch yet.
+/// - `Ready`: everything. Every effect outside the worker's memory must carry the epoch or be guarded by it.
+/// - `Jeopardy`: keep serving reads, finish started work, and retry reports. Nothing is lost if the session
+///   is resumed; if it is not, the cluster rejects effects that carry its epoch. Do not start exclusive work
+///   that no epoch guards: after a short grace period, the cluster may consider the worker dead and reassign
+///   its work.
+/// - `Fenced` or `Closed`: stop immediately and discard unfinished work, which is reassigned. Open a new
+///   session to continue.
+///
+/// Only the cluster fences a session, by rejecting a resume or by reporting that a newer session replaced it.
+/// If the TTL runs out while no leader is reachable, the session stays in `Jeopardy`, because a new leader
+/// grants every session a full TTL. [`Session::confirmed_until`] returns the time before which the session
+/// cannot expire from missed keepalives; it does not cover the grace period after a broken stream.
 #[derive(Debug)]
 pub struct Session {
     client: Client,
@@ -89,21 +89,22 @@ impl OpenSession {
         self
     }
 
-    /// The session's state from now on.
+    /// Subscribes to the session's state.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<SessionState> {
         self.states.subscribe()
     }
 
-    /// Opens the session. If an attempt was executed and its answer lost, the next one takes its place.
+    /// Opens the session. If an attempt succeeded but its response was lost, the retry replaces that session.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when the ttl is not 1 second to 1 day; [`Error::Refused`], for example when there are too
-    /// many sessions; [`Error::Unavailable`] at the client's deadline: a session of unknown outcome expires by itself.
+    /// [`Error::Invalid`] if the TTL is not between 1 second and 1 day. [`Error::Refused`] if the cluster
+    /// rejects the session, for example because there are too many. [`Error::Unavailable`] if the client's
+    /// deadline expires; a session that may have been opened expires automatically.
     pub async fn open(self) -> Result<Session, Error> {
         let allowed = Duration::from_millis(SESSION_TTL_MS_MIN)..=Duration::from_millis(SESSION_TTL_MS_MAX);
         if !allowed.contains(&self.ttl) {
-            let message = format!("it is {:?}; 1 second to 1 day are allowed", self.ttl);
+            let message = format!("must be between 1 second and 1 day, but is {:?}", self.ttl);
             return Err(Error::invalid("ttl", message));
         }
         let patience = self.client.patience();
@@ -120,7 +121,7 @@ impl OpenSession {
                 return Err(Error::Unavailable {
                     outcome,
                     why: format!(
-                        "no session within {patience:?}; {said}; now {}",
+                        "could not open a session within {patience:?}; {said}; now {}",
                         topology.describe()
                     ),
                 });
@@ -147,7 +148,7 @@ impl OpenSession {
                 0 => Duration::ZERO,
                 _ => resume_delay(failures, self.ttl, entropy::random_fraction()),
             };
-            *said = format!("{} did not answer yet", route.address);
+            *said = format!("{} has not responded yet", route.address);
             match attach(&core.topology, &mut router, route, delay, open.clone()).await {
                 Attempt::Attached(attached) => return Ok(attached),
                 Attempt::Again(words) => *said = words,
@@ -194,35 +195,37 @@ impl OpenSession {
 }
 
 impl Session {
-    /// Its id.
+    /// Returns the session id.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The number that fences the worker's earlier sessions, and by which later ones fence this.
+    /// Returns the session's epoch, which fences the worker's earlier sessions. A later session has a higher
+    /// epoch and fences this one.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Its state, now and at every change.
+    /// Subscribes to the session's state.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<SessionState> {
         self.states.clone()
     }
 
-    /// Until when the session certainly does not expire for want of keep-alives: the ttl after the last answered
-    /// keep-alive was sent.
+    /// Returns the time before which the session cannot expire from missed keepalives: one TTL after the last
+    /// acknowledged keepalive was sent.
     #[must_use]
     pub fn confirmed_until(&self) -> Instant {
         *self.confirmed.borrow()
     }
 
-    /// Ends the session; its work is handed to others. Finish or drop the work before.
+    /// Ends the session, and the cluster reassigns its work. Finish or discard the work first.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when no leader confirmed it before the deadline; the session then expires by itself.
+    /// [`Error::Unavailable`] if no leader confirms the close before the deadline. The session then expires
+    /// automatically.
     pub async fn close(self) -> Result<(), Error> {
         let (closing, closed) = oneshot::channel();
         let asked = async {
@@ -235,7 +238,7 @@ impl Session {
         timeout(patience, asked).await.map_err(|_| Error::Unavailable {
             outcome: Outcome::Unknown,
             why: format!(
-                "session {} was not closed within {patience:?} and will expire by itself; {}",
+                "session {} was not closed within {patience:?} and will expire automatically; {}",
                 self.id,
                 self.client.core().topology.describe()
             ),
@@ -243,7 +246,7 @@ impl Session {
     }
 }
 
-/// The sessions of all workers.
+/// Lists the sessions of all workers.
 #[derive(Debug, Clone)]
 pub struct Sessions {
     client: Client,
@@ -272,8 +275,8 @@ impl Sessions {
         self.client.read("ListSessions", request, method).await
     }
 
-    /// All live sessions of a kind, or of all kinds, page after page. Each page is linearizable; the listing as a whole
-    /// is not.
+    /// Streams all live sessions of one kind, or of all kinds. Each page is linearizable; the listing as a
+    /// whole is not.
     pub fn list_all(
         &self,
         kind: Option<v1::WorkerKind>,

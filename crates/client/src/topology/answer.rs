@@ -9,14 +9,14 @@ use quorate_types::{ClusterId, NodeId, Term, check_address};
 /// Members that are looked at; a group has one to five voters and a few learners. Others are ignored.
 pub(super) const MEMBERS_MAX: usize = 16;
 
-/// Who leads, according to somebody.
+/// The leader, as reported by a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// The replica.
+    /// The leader's node id.
     pub node: NodeId,
-    /// Its `host:port` for clients, as it advertises it.
+    /// The leader's advertised client address, as `host:port`.
     pub address: String,
-    /// The term in which it leads.
+    /// The leader's term.
     pub term: Term,
 }
 

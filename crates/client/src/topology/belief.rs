@@ -61,9 +61,10 @@ impl Beliefs {
     /// A replica answered at `address`. False when nothing of it can be used; [`Self::describe`] then says why.
     pub(super) fn answered(&mut self, address: &str, heard: Heard) -> bool {
         let trouble = match (self.cluster, heard.cluster) {
-            (_, None) => Some("belongs to no cluster yet".to_owned()),
+            (_, None) => Some("has not joined a cluster yet".to_owned()),
             (Some(ours), Some(theirs)) if ours != theirs => Some(format!(
-                "belongs to cluster {theirs}, but this client talks to {ours}; make a new client for the other cluster"
+                "belongs to cluster {theirs}, but this client talks to {ours}; create a new client for \
+                 the other cluster"
             )),
             (_, Some(theirs)) => {
                 self.cluster = Some(theirs);
@@ -186,12 +187,12 @@ impl Beliefs {
             .map(|address| match self.links.get(address) {
                 Some(Link {
                     speaks: Some(node), ..
-                }) => format!("{address} answers as node {node}"),
+                }) => format!("{address} responds as node {node}"),
                 Some(Link {
                     trouble: Some(why), ..
                 }) => format!("{address}: {why}"),
                 Some(Link { retired: true, .. }) => format!("{address} is known by another address"),
-                _ => format!("{address} has not answered yet"),
+                _ => format!("{address} has not responded yet"),
             });
         clauses.collect::<Vec<_>>().join("; ")
     }

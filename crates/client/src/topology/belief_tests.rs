@@ -234,7 +234,7 @@ fn the_first_cluster_that_answers_is_the_only_one() {
     let mut forming = says(3, 0, None);
     forming.cluster = None;
     assert!(!beliefs.answered(&home(3), forming));
-    assert!(beliefs.describe().contains("n3:1: belongs to no cluster yet"));
+    assert!(beliefs.describe().contains("n3:1: has not joined a cluster yet"));
 }
 
 #[test]
@@ -347,6 +347,6 @@ fn what_is_known_of_each_address_stands_in_the_description() {
     beliefs.lost("n2:1", "connection refused".to_owned());
     assert_eq!(
         beliefs.describe(),
-        "n1:1 answers as node 1; n2:1: connection refused; n9:1 has not answered yet"
+        "n1:1 responds as node 1; n2:1: connection refused; n9:1 has not responded yet"
     );
 }

@@ -32,7 +32,7 @@ pub(super) async fn keep(topology: Arc<Topology>, network: Arc<dyn Network>, add
         let mut heard = None;
         let why = attend(&topology, &network, &address, &mut backoff, &mut heard).await;
         let life = heard.map_or(Duration::ZERO, |heard: Instant| heard.elapsed());
-        tracing::debug!(%address, why, "no link to a replica");
+        tracing::debug!(%address, why, "no connection to a replica");
         topology.lost(&address, why);
         // Our own loss is no reason to hurry: a replica that breaks every connection would be dialled in a loop.
         urgency.mark_unchanged();
@@ -59,7 +59,7 @@ async fn attend(
     let patience = backoff.patience();
     let endpoint = match channel_endpoint(address, patience / 2) {
         Ok(endpoint) => endpoint.http2_keep_alive_interval(PING_AFTER),
-        Err(error) => return format!("is not an address that can be dialled ({error})"),
+        Err(error) => return format!("is not a valid address ({error})"),
     };
     let mishap = Mishap::default();
     let wire = Wire::new(connect_lazy_noting(&endpoint, Arc::clone(network), &mishap));
@@ -85,19 +85,19 @@ async fn attend(
         }
         Err(_) => {
             backoff.heard_nothing();
-            return format!("no answer within {patience:?}");
+            return format!("no response within {patience:?}");
         }
     };
     *heard = Some(Instant::now());
     loop {
         let Some(said) = message else {
-            return "ended the topology stream".to_owned();
+            return "closed the topology stream".to_owned();
         };
         topology.answered(address, link, &wire, Heard::read(said));
         message = match timeout(SILENCE_MAX, stream.message()).await {
             Ok(Ok(message)) => message,
             Ok(Err(status)) => return mishap.explain(words(&status)),
-            Err(_) => return format!("said nothing for {SILENCE_MAX:?}"),
+            Err(_) => return format!("sent nothing for {SILENCE_MAX:?}"),
         };
     }
 }

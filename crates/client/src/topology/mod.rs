@@ -249,7 +249,7 @@ pub(crate) async fn keep_links(topology: Arc<Topology>, network: Arc<dyn Network
         if now.len() > LINKS_MAX {
             tracing::warn!(
                 addresses = now.len(),
-                "too many addresses of replicas; only {LINKS_MAX} are dialled"
+                "too many replica addresses; connecting to only {LINKS_MAX} of them"
             );
             now = now.into_iter().take(LINKS_MAX).collect();
         }

@@ -158,12 +158,12 @@ fn with_synced(events: Option<WatchItem>, synced: bool, revision: u64) -> Vec<Wa
 fn disorder(message: &v1::WatchResponse) -> Option<String> {
     let revisions = || message.events.iter().map(|event| event.revision);
     if !revisions().is_sorted() {
-        return Some("its events are not in the order of their revisions".to_owned());
+        return Some("the replica sent events out of revision order".to_owned());
     }
     let last = revisions().next_back()?;
     (last > message.revision).then(|| {
         format!(
-            "it claims completeness up to revision {} and has an event of {last}",
+            "the replica's response covers revisions up to {} but contains an event at revision {last}",
             message.revision
         )
     })

@@ -25,46 +25,47 @@ use crate::topology::{Route, Topology};
 use crate::wire::{ANSWER_BYTES_MAX, Wire};
 use cursor::{Cursor, Taken};
 
-/// What to do when the changes that come next are no longer kept.
+/// What a watch does if the next revision has been compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnCompaction {
     /// End with [`WatchItem::Compacted`].
     End,
-    /// Deliver [`WatchItem::Reset`], then the present state, then the changes after it.
+    /// Deliver [`WatchItem::Reset`], then the current state, then later changes.
     Restart,
 }
 
 /// What a watch delivers.
 #[derive(Debug, Clone, PartialEq)]
 pub enum WatchItem {
-    /// Changes of one or more whole revisions, or a part of the state at the beginning.
+    /// The changes of one or more complete revisions, or part of the initial state.
     Events {
-        /// Every selected change up to this revision has been delivered; for parts of the state, the revision that
-        /// they belong to.
+        /// Every selected change up to this revision has been delivered. For the initial state, this is the
+        /// state's revision.
         revision: u64,
-        /// In the order of their revisions; the state in any order.
+        /// Changes are in revision order; the initial state is in no particular order.
         events: Vec<v1::Event>,
     },
-    /// What existed at the beginning has been delivered; from here on events are news.
+    /// The initial state has been delivered; later events are changes.
     Synced {
-        /// The revision of what existed.
+        /// The revision of the initial state.
         revision: u64,
     },
-    /// Forget everything that was delivered: the present state follows from its beginning, up to the next `Synced`.
-    /// Comes after a compaction, when asked for, and when the state's delivery broke off in its middle.
+    /// Discard everything delivered so far: the full current state follows, up to the next `Synced`. Sent
+    /// after a compaction with [`OnCompaction::Restart`], and when delivery of the state was interrupted.
     Reset,
-    /// The last item: the changes that come next are no longer kept.
+    /// The last item: the next revision has been compacted.
     Compacted {
-        /// Changes from this revision on are kept.
+        /// The oldest revision that is still available.
         floor: u64,
     },
 }
 
-/// A stream of changes. Ends after [`WatchItem::Compacted`] or an error.
+/// A stream of changes, each delivered once and in order. It resumes on another replica if its replica fails,
+/// and has no deadline. It ends after [`WatchItem::Compacted`] or an error.
 ///
 /// # Errors
-/// [`Error::Invalid`] and [`Error::Refused`] for a request that cannot be served, [`Error::Protocol`] when a replica
-/// does not know watches, [`Error::Unavailable`] when the client was closed. Each ends the stream.
+/// [`Error::Invalid`] or [`Error::Refused`] if the request cannot be served, [`Error::Protocol`] if a replica
+/// does not support watches, and [`Error::Unavailable`] if the client was closed. Each error ends the stream.
 pub struct Watch(BoxStream<'static, Result<WatchItem, Error>>);
 
 impl Watch {
@@ -83,7 +84,7 @@ impl Watch {
         )
     }
 
-    /// The next item; `None` after the last. Cancel-safe.
+    /// Returns the next item, or `None` after the last. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<WatchItem, Error>> {
         StreamExt::next(&mut self.0).await
     }
@@ -199,7 +200,7 @@ impl Watching {
                     self.source = Some((route, stream));
                 }
                 Taken::Elsewhere(why) => {
-                    tracing::warn!(address = %route.address, why, "a watch is resumed at another replica");
+                    tracing::warn!(address = %route.address, why, "resuming the watch on another replica");
                     self.gone(&route);
                 }
             },
@@ -239,7 +240,7 @@ impl Watching {
             | Verdict::Lost
             | Verdict::ClientUnknown
             | Verdict::RequestForgotten => {
-                tracing::debug!(address = %route.address, said = words(status), "a watch is resumed elsewhere");
+                tracing::debug!(address = %route.address, said = words(status), "resuming the watch elsewhere");
                 self.router.failed(route);
             }
         }

@@ -35,7 +35,7 @@ pub(crate) struct Handlers {
     pub(super) on_fenced: Box<OnFenced>,
 }
 
-/// A worker that is not started yet. See [`Worker::builder`].
+/// Configures and starts a [`Worker`]. See [`Worker::builder`].
 pub struct WorkerBuilder {
     client: Client,
     worker: v1::Worker,
@@ -53,8 +53,9 @@ impl fmt::Debug for WorkerBuilder {
 }
 
 impl Worker {
-    /// A worker of this kind. Its name is its own among the workers of the kind: whoever is started again under it while the old
-    /// session lives keeps its work. At `address` (`host:port`) others reach it.
+    /// Returns a builder for a worker. `name` must be unique among workers of this kind; a worker that
+    /// restarts with the same name while its old session is live keeps its assignments. `address` is the
+    /// `host:port` at which other nodes reach the worker.
     pub fn builder(
         client: &Client,
         kind: v1::WorkerKind,
@@ -83,45 +84,47 @@ impl Worker {
 }
 
 impl WorkerBuilder {
-    /// Where it runs: replicas of a collection are spread over zones.
+    /// Sets the worker's zone. The replicas of a collection are spread over zones.
     #[must_use]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.worker.zone = zone.into();
         self
     }
 
-    /// The group of workers that it belongs to.
+    /// Sets the worker's resource group.
     #[must_use]
     pub fn resource_group(mut self, group: impl Into<String>) -> Self {
         self.worker.resource_group = group.into();
         self
     }
 
-    /// How much it takes, in units of its own: `memory_mb`, `slots`.
+    /// Sets the worker's capacity in one unit, such as `memory_mb` or `slots`.
     #[must_use]
     pub fn capacity(mut self, unit: impl Into<String>, amount: u64) -> Self {
         self.worker.capacity.insert(unit.into(), amount);
         self
     }
 
-    /// After this much silence the cluster takes it for dead, also when its connection seems to stand: 1 second to 1 day, 10
-    /// seconds unless it is said.
+    /// Sets the session TTL, from 1 second to 1 day (10 seconds by default). The cluster considers the worker
+    /// dead after this long without a keepalive, even if its connection is still open.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// How many works are taken at once, and how many let go of at once; 16 unless it is said.
+    /// Sets how many assignments are taken concurrently, and how many are released concurrently (16 each by
+    /// default).
     #[must_use]
     pub fn concurrency(mut self, works: usize) -> Self {
         self.concurrency = works.max(1);
         self
     }
 
-    /// Takes a work: consumes a channel, loads a segment, builds an index (and returns what came out of it). Called again with a higher
-    /// generation when the content has changed; the work is then replaced in place. When the cluster changes its mind meanwhile, the
-    /// future is dropped and `on_revoke` cleans up. Whoever returns an error has cleaned up by itself.
+    /// Sets the handler that takes an assignment: it consumes a channel, loads a segment, or builds an index
+    /// and returns the result. When the content changes, it is called again with a higher generation and must
+    /// replace the assignment in place. If the assignment is revoked while the handler runs, its future is
+    /// dropped and `on_revoke` cleans up. A handler that returns an error must clean up first.
     #[must_use]
     pub fn on_assign<F, R, T>(mut self, on_assign: F) -> Self
     where
@@ -136,9 +139,10 @@ impl WorkerBuilder {
         self
     }
 
-    /// Takes a shard to lead, in the place of `on_assign`: loads what its view has here, reads on from its channel's checkpoint, and returns once
-    /// it can search all of that. The handle tells where the other segments are searched, now and whenever that changes; keep
-    /// it until the work is revoked.
+    /// Sets the handler that takes a shard to lead; for shards, it replaces `on_assign`. It must load the
+    /// segments that the view places on this node, consume the channel from its checkpoint, and return once
+    /// it can search both. The [`Shard`] handle tracks where the other segments are searched; keep it until
+    /// the assignment is revoked.
     #[must_use]
     pub fn on_lead<F, R>(mut self, on_lead: F) -> Self
     where
@@ -149,7 +153,7 @@ impl WorkerBuilder {
         self
     }
 
-    /// Lets go of a work; once it returns, another worker may have it.
+    /// Sets the handler that releases an assignment. Once it returns, another worker may take over.
     #[must_use]
     pub fn on_revoke<F, R>(mut self, on_revoke: F) -> Self
     where
@@ -160,7 +164,8 @@ impl WorkerBuilder {
         self
     }
 
-    /// Stops everything at once: others have the work. Handlers that ran are dropped already.
+    /// Sets the handler that runs when the session is fenced. It must stop all work immediately, because the
+    /// work is reassigned. Running handlers have already been dropped.
     #[must_use]
     pub fn on_fenced<F, R>(mut self, on_fenced: F) -> Self
     where
@@ -171,7 +176,7 @@ impl WorkerBuilder {
         self
     }
 
-    /// Opens the worker's session and begins to take work.
+    /// Opens the worker's session and starts taking assignments.
     ///
     /// # Errors
     /// See [`OpenSession::open`](crate::OpenSession::open).

@@ -135,7 +135,7 @@ impl Crew {
 async fn lead(handlers: Arc<Handlers>, shard: Shard, fence: Fence) -> Done {
     let generation = shard.assignment().generation;
     let Some(on_lead) = &handlers.on_lead else {
-        return Done::Failed("nobody leads shards here".to_owned());
+        return Done::Failed("this worker has no `on_lead` handler".to_owned());
     };
     match on_lead(shard, fence).await {
         Ok(()) => Done::Taken { generation },
@@ -148,7 +148,7 @@ async fn take(handlers: Arc<Handlers>, told: v1::Assignment, fence: Fence) -> Do
     match (handlers.on_assign)(told, fence).await {
         Ok(Taken::Held) => Done::Taken { generation },
         Ok(Taken::Built(built)) if built.encoded_len() > BUILT_BYTES_MAX => {
-            Done::Failed("the index has too many files to tell of".to_owned())
+            Done::Failed("the index has too many files to report".to_owned())
         }
         Ok(Taken::Built(built)) => Done::Built(built),
         Err(error) => Done::Failed(error.to_string()),

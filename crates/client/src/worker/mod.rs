@@ -1,60 +1,4 @@
-//! Workers: what the cluster gives them to hold, as calls of two functions.
-//!
-//! Promises: the session, its streams, changes of leader and the rules of `assignment.proto` are kept here; a worker says what
-//! taking a work means, and what letting go of it means. Work goes on while nobody leads. One that is fenced stops everything at
-//! once: its handlers are dropped where they stand.
-//!
-//! ```no_run
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use std::time::Duration;
-//! use quorate_client::{Client, Worker, v1};
-//!
-//! let client = Client::connect(["quorate-0:2379", "quorate-1:2379"])?;
-//! let worker = Worker::builder(&client, v1::WorkerKind::DataNode, "data-1", "10.0.0.7:21124")
-//!     .zone("zone-1")
-//!     .capacity("memory_mb", 16_384)
-//!     .on_assign(|work, fence| async move {
-//!         let channel = work.channel.ok_or("the collection is gone")?;
-//!         println!("consuming {} under epoch {}", channel.virtual_channel, fence.epoch);
-//!         Ok(())
-//!     })
-//!     .on_revoke(|work| async move { println!("stopped {work:?}") })
-//!     .start()
-//!     .await?;
-//!
-//! // On SIGTERM: others take over first, what is served without a gap, then the session ends.
-//! worker.drain(Duration::from_secs(30)).await?;
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! A query node says with `on_lead` what leading a shard means. It is handed a [`Shard`], whose [`ShardView`] names the place at which
-//! each segment is searched; a search that asks at all of them counts each row once, whatever is flushed, compacted or moved
-//! meanwhile:
-//!
-//! ```no_run
-//! # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use quorate_client::{Place, Worker, v1};
-//!
-//! let worker = Worker::builder(&client, v1::WorkerKind::QueryNode, "query-1", "10.0.0.8:21123")
-//!     .on_lead(|shard, _| async move {
-//!         for segment in shard.view().segments() {
-//!             match segment.place {
-//!                 Place::Growing | Place::Leader => println!("loading {}", segment.id),
-//!                 Place::Node(node) => println!("{} is searched at {}", segment.id, node.address),
-//!                 Place::Nobody => println!("{} is missed until a node has it", segment.id),
-//!             }
-//!         }
-//!         Ok(())
-//!     })
-//!     .start()
-//!     .await?;
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! Left out on purpose: opening another session after a fence. Whoever was fenced may have been replaced by another process of its
-//! name, and two that replace one another never end.
+//! The worker runtime: turns the cluster's assignments into calls of the worker's handlers.
 
 mod builder;
 mod crew;
@@ -79,25 +23,25 @@ pub use builder::WorkerBuilder;
 pub(crate) use desk::Desk;
 pub use view::{Place, Shard, ShardView, ViewedSegment};
 
-/// Why a handler failed. Any error turns into one with `?`, and so does a text.
+/// The error type of handlers. Any error or string converts to it with `?`.
 pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Names the session under which a worker acts. Give it to every call that changes something in the worker's name: the cluster
-/// refuses what comes from an earlier one.
+/// Identifies a worker's session. Pass it with every write that the worker makes; the cluster rejects writes
+/// from an earlier session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fence {
-    /// The session.
+    /// The session id.
     pub session_id: u64,
-    /// Its epoch.
+    /// The session's epoch.
     pub epoch: Epoch,
 }
 
-/// What came of taking a work.
+/// The result of taking an assignment.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Taken {
-    /// It is held.
+    /// The worker holds the assignment.
     Held,
-    /// An index task: the index is built, and the task is over.
+    /// For an index task: the index is built and the task is complete.
     Built(v1::BuiltIndex),
 }
 
@@ -113,23 +57,23 @@ impl From<v1::BuiltIndex> for Taken {
     }
 }
 
-/// How a worker stands with the cluster. What it may do in each is said at [`Session`].
+/// The state of a worker. See [`Session`] for what a worker may do in each state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WorkerState {
-    /// It has no session yet.
+    /// The worker has no session yet.
     Connecting,
-    /// It takes work.
+    /// The worker accepts assignments.
     Ready,
-    /// Nobody confirms its session at the moment. Its work goes on.
+    /// The worker has lost its stream to the leader and is trying to resume its session. It keeps working.
     Jeopardy {
         /// When the last stream was lost.
         since: Instant,
     },
-    /// It is being emptied, or is empty.
+    /// The worker is draining or drained.
     Draining,
-    /// Its session is over, and others have its work.
+    /// The session has ended, and its work is reassigned.
     Fenced,
-    /// It ended in order.
+    /// The worker shut down gracefully.
     Closed,
 }
 
@@ -145,16 +89,73 @@ impl WorkerState {
         }
     }
 
-    /// Whether it is over for good.
+    /// Whether the state is final: `Fenced` or `Closed`.
     #[must_use]
     pub fn is_over(self) -> bool {
         matches!(self, Self::Fenced | Self::Closed)
     }
 }
 
-/// A worker that takes work. See the module.
+/// A worker that receives assignments from the cluster.
 ///
-/// Dropping it without [`Worker::drain`] or [`Worker::close`] looks to the cluster like a crash, and stops its handlers.
+/// It manages the session, leader changes and the protocol in `assignment.proto`; you supply the handlers
+/// that take and release an assignment. Work continues while there is no leader. If the session is fenced,
+/// running handlers are dropped immediately. A fenced worker does not open a new session, because another
+/// process with the same name may have replaced it, and the two would keep fencing each other.
+///
+/// Dropping it without [`Worker::drain`] or [`Worker::close`] stops its handlers and looks like a crash to
+/// the cluster.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+/// use quorate_client::{Client, Worker, v1};
+///
+/// let client = Client::connect(["quorate-0:2379", "quorate-1:2379"])?;
+/// let worker = Worker::builder(&client, v1::WorkerKind::DataNode, "data-1", "10.0.0.7:21124")
+///     .zone("zone-1")
+///     .capacity("memory_mb", 16_384)
+///     .on_assign(|work, fence| async move {
+///         let channel = work.channel.ok_or("the collection is gone")?;
+///         println!("consuming {} under epoch {}", channel.virtual_channel, fence.epoch);
+///         Ok(())
+///     })
+///     .on_revoke(|work| async move { println!("stopped {work:?}") })
+///     .start()
+///     .await?;
+///
+/// // On SIGTERM: hand the assignments over without a gap in service, then end the session.
+/// worker.drain(Duration::from_secs(30)).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// A query node leads shards with `on_lead`. The handler receives a [`Shard`], whose [`ShardView`] lists
+/// where each segment is searched. A search that covers all these locations finds each row exactly once, even
+/// while segments are flushed, compacted or moved:
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_client::{Place, Worker, v1};
+///
+/// let worker = Worker::builder(&client, v1::WorkerKind::QueryNode, "query-1", "10.0.0.8:21123")
+///     .on_lead(|shard, _| async move {
+///         for segment in shard.view().segments() {
+///             match segment.place {
+///                 Place::Growing | Place::Leader => println!("loading {}", segment.id),
+///                 Place::Node(node) => println!("{} is searched at {}", segment.id, node.address),
+///                 Place::Nobody => println!("{} is missed until a node has it", segment.id),
+///             }
+///         }
+///         Ok(())
+///     })
+///     .start()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Worker {
     session: Session,
@@ -163,31 +164,33 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Its state, now and at every change.
+    /// Subscribes to the worker's state.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<WorkerState> {
         self.states.clone()
     }
 
-    /// Its session.
+    /// Returns the worker's session.
     #[must_use]
     pub fn session(&self) -> &Session {
         &self.session
     }
 
-    /// What it holds now, and the index tasks that it is at.
+    /// Returns the assignments that the worker holds, including the index tasks in progress.
     #[must_use]
     pub fn held(&self) -> Vec<v1::Assignment> {
         self.desk.look(Ledger::held)
     }
 
-    /// It lost something that it held, and why; the cluster gives it to somebody, perhaps to this one. Whether it did hold it.
+    /// Reports that the worker lost an assignment, and why. The cluster reassigns it, possibly to this
+    /// worker. Returns whether the worker held it.
     pub fn lost(&self, work: &v1::Work, why: impl Into<String>) -> bool {
         self.desk.lost(ledger::key(work), why.into())
     }
 
-    /// Has the worker emptied, waits for that `within` this time at most, and ends its session. Gives how many works were still
-    /// here: they are handed over without a wait for the next one.
+    /// Drains the worker, waits at most `within` for that to finish, and ends the session. Returns the number
+    /// of assignments that remained; they are reassigned without waiting for another worker to take over
+    /// first.
     ///
     /// # Errors
     /// See [`Session::close`].
@@ -207,7 +210,7 @@ impl Worker {
         Ok(left)
     }
 
-    /// Ends the session at once; what the worker held is given to others. Its handlers are dropped.
+    /// Ends the session immediately and drops running handlers. The cluster reassigns the work.
     ///
     /// # Errors
     /// See [`Session::close`].

@@ -15,30 +15,33 @@ use super::ledger::{Key, key};
 /// A segment, and where it is searched.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ViewedSegment<'a> {
-    /// Its id.
+    /// The segment id.
     pub id: u64,
-    /// The partition of its rows.
+    /// The segment's partition.
     pub partition_id: u64,
-    /// How many; 0 while it grows.
+    /// The number of rows; 0 while the segment is growing.
     pub rows: u64,
-    /// Where.
+    /// Where the segment is searched.
     pub place: Place<'a>,
 }
 
-/// See [`ViewedSegment`].
+/// Where a segment is searched.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Place<'a> {
-    /// Here: its rows still come through the shard's channel.
+    /// On the shard leader: the segment's rows are still arriving through the channel.
     Growing,
-    /// Here: it is flushed, and no node has held it yet. Whoever has not got its rows through the channel loads its files.
+    /// On the shard leader: the segment is flushed, but no node has loaded it yet. A leader that did not
+    /// receive its rows through the channel must load its files.
     Leader,
-    /// At this node, which may be this one. One that says that it does not hold it is asked again by the newest view.
+    /// On this query node, which may be the shard leader itself. If the node reports that it does not hold
+    /// the segment, retry with the newest view.
     Node(&'a v1::QueryNode),
-    /// Nowhere, until a node has loaded it: an answer without it is not whole.
+    /// Unavailable until a node loads the segment; search results are partial without it.
     Nobody,
 }
 
-/// See the module.
+/// An immutable view of where each segment of a shard is searched. A search that covers all its locations
+/// finds each row of the shard exactly once.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ShardView {
     segments: BTreeMap<u64, v1::ShardSegment>,
@@ -49,12 +52,13 @@ pub struct ShardView {
 }
 
 impl ShardView {
-    /// All segments that are searched, by id.
+    /// Returns all searchable segments in id order.
     pub fn segments(&self) -> impl Iterator<Item = ViewedSegment<'_>> {
         self.segments.values().map(|segment| self.show(segment))
     }
 
-    /// Where a segment is searched; `None`: nowhere, others have its rows or nobody wants them.
+    /// Returns where a segment is searched. `None` means that it must not be searched, because its rows are
+    /// in other segments or are no longer needed.
     #[must_use]
     pub fn place(&self, segment_id: u64) -> Option<Place<'_>> {
         match self.segments.get(&segment_id) {
@@ -63,8 +67,8 @@ impl ShardView {
         }
     }
 
-    /// Whether the leader itself searches the rows of a segment that came through the channel. When it does not any more, it may
-    /// forget them.
+    /// Whether the shard leader itself searches the rows of this segment that arrived through the channel.
+    /// Once this is false, the leader may discard them.
     #[must_use]
     pub fn is_here(&self, segment_id: u64) -> bool {
         matches!(self.place(segment_id), Some(Place::Growing | Place::Leader))
@@ -110,7 +114,7 @@ impl ShardView {
     }
 }
 
-/// A shard that a query node leads or is to lead, with its newest view.
+/// A shard that a query node is assigned to lead, with its latest view.
 #[derive(Debug, Clone)]
 pub struct Shard {
     pub(super) assignment: v1::Assignment,
@@ -118,19 +122,20 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// The work of leading it, with its channel.
+    /// Returns the assignment, which includes the shard's channel.
     #[must_use]
     pub fn assignment(&self) -> &v1::Assignment {
         &self.assignment
     }
 
-    /// The newest view. Take it once for each search.
+    /// Returns the latest view. Call this once per search.
     #[must_use]
     pub fn view(&self) -> Arc<ShardView> {
         Arc::clone(&self.view.borrow())
     }
 
-    /// Waits for a view that this handle has not waited for yet; `None`: the shard is not led here any more. Cancel-safe.
+    /// Waits for a view that this method has not yet returned for this handle. Returns `None` once this
+    /// worker no longer leads the shard. Cancel-safe.
     pub async fn changed(&mut self) -> Option<Arc<ShardView>> {
         self.view.changed().await.ok()?;
         Some(Arc::clone(&self.view.borrow_and_update()))

@@ -33,7 +33,12 @@ pub(crate) const UNANSWERED_MAX: usize = 1_024;
 /// Before a write whose outcome the replica could not tell is sent again.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// A write stream. Clones share it; it ends when the last one and the last [`Answer`] are gone.
+/// A write stream, for many concurrent writes that are committed in batches.
+///
+/// Each write is applied at most once and is retried across leader changes. At most 1,024 writes are in
+/// flight; further calls to [`Self::send`] wait. Concurrent writes may be applied in any order, so await a
+/// write's response before you send one that depends on it. Clones share the stream, which ends when the last
+/// clone and the last [`Answer`] are dropped.
 #[derive(Debug, Clone)]
 pub struct Writes {
     client: Client,
@@ -41,9 +46,9 @@ pub struct Writes {
     slots: Arc<Semaphore>,
 }
 
-/// The answer to a write that was sent. Poll it: a write that was not taken is sent again from here. Dropping it leaves
-/// the outcome open.
-#[must_use = "an answer that is dropped is not waited for"]
+/// A future for the response to a write. It must be polled, because it drives retries. If it is dropped, the
+/// outcome of the write is unknown.
+#[must_use = "the outcome of a write is unknown unless its response is awaited"]
 pub struct Answer<A>(BoxFuture<'static, Result<A, Error>>);
 
 impl<A> Future for Answer<A> {
@@ -67,12 +72,11 @@ impl Writes {
         }
     }
 
-    /// Sends a write; returns once it is on its way, and what it returns resolves with the answer. The client's
-    /// deadline covers both.
+    /// Queues a write and returns a future for its response. The client's deadline covers both steps.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when the write is too large; [`Error::Unavailable`] when there was no place for it before
-    /// the deadline, or no registration. The answer's errors are those of any write.
+    /// [`Error::Invalid`] if the write is too large. [`Error::Unavailable`] if the stream has no free slot,
+    /// or the client cannot register, before the deadline. The returned future fails like any other write.
     pub async fn send<W: Numbered>(&self, write: W) -> Result<Answer<W::Answer>, Error> {
         check_size(&write)?;
         let begun = Instant::now();
@@ -89,7 +93,7 @@ impl Writes {
                 return Err(Error::Unavailable {
                     outcome: Outcome::NotExecuted,
                     why: format!(
-                        "{} waited for {patience:?} behind other writes without an answer; {}",
+                        "{} waited {patience:?} behind other writes in flight; {}",
                         W::NAME,
                         self.client.core().topology.describe()
                     ),
@@ -134,7 +138,7 @@ impl Writes {
                 match said {
                     Ok(answer) => {
                         return W::answer(answer).ok_or_else(|| {
-                            Error::protocol(format!("{} was answered as another write", W::NAME))
+                            Error::protocol(format!("{} got a response for another type of write", W::NAME))
                         });
                     }
                     Err(status) => reply = self.again(W::NAME, order, &status, deadline).await?,
@@ -146,7 +150,7 @@ impl Writes {
             Err(_) => Err(Error::Unavailable {
                 outcome: fate.outcome(),
                 why: format!(
-                    "{} was not answered within {:?}; {}",
+                    "{} got no response within {:?}; {}",
                     W::NAME,
                     self.client.patience(),
                     self.client.core().topology.describe()
@@ -183,9 +187,7 @@ impl Writes {
                 if unknown {
                     return Err(Error::Unavailable {
                         outcome: Outcome::Unknown,
-                        why: format!(
-                            "{name}: the cluster has forgotten this client while the write was under way"
-                        ),
+                        why: format!("{name}: the cluster evicted this client while the write was in flight"),
                     });
                 }
                 if order.numbers == NUMBERS_MAX {
@@ -198,7 +200,7 @@ impl Writes {
                 return Err(Error::Unavailable {
                     outcome: Outcome::Unknown,
                     why: format!(
-                        "{name} was sent before, and at last the answer was: {}",
+                        "an earlier attempt of {name} has an unknown outcome, and the retry failed: {}",
                         words(status)
                     ),
                 });

@@ -173,7 +173,7 @@ impl Pump {
                     Ok(Some(answer)) => if let Some(end) = self.answered(answer) {
                         return end;
                     },
-                    Ok(None) => return End::Broken(Status::unavailable("the write stream was ended")),
+                    Ok(None) => return End::Broken(Status::unavailable("the write stream was closed")),
                     Err(status) => return End::Broken(status),
                 },
                 submission = self.submissions.recv() => {
@@ -209,9 +209,9 @@ impl Pump {
         let tag = response.tag;
         let said = match response.answer {
             Some(Error(bytes)) => Err(decode_status(&bytes)
-                .unwrap_or_else(|_| Status::unknown("an answer in the write stream cannot be read"))),
+                .unwrap_or_else(|_| Status::unknown("cannot decode a response on the write stream"))),
             Some(answer) => Ok(answer),
-            None => Err(Status::unknown("an answer in the write stream is empty")),
+            None => Err(Status::unknown("a response on the write stream is empty")),
         };
         if let Err(status) = &said
             && let Verdict::Redirected(_) = Verdict::of(status)
@@ -227,7 +227,7 @@ impl Pump {
                 self.went_well = true;
                 drop(submission.reply.send((submission.order, said)));
             }
-            None => tracing::warn!(tag, "an answer in the write stream belongs to no write"),
+            None => tracing::warn!(tag, "a response on the write stream matches no pending write"),
         }
         None
     }

@@ -128,7 +128,7 @@ async fn a_deadline_tells_what_is_known() {
         ),
         "{error}"
     );
-    assert!(error.to_string().contains("still on its way"), "{error}");
+    assert!(error.to_string().contains("still in flight"), "{error}");
 
     cluster[1].script((0..20).map(|_| Rule::Answer(not_leader(None))));
     let error = impatient.allocate(1).await.expect_err("refuses");

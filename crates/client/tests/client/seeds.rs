@@ -84,7 +84,7 @@ async fn a_port_that_accepts_and_never_answers_is_given_up_and_asked_again() {
         .ready()
         .await
         .expect_err("mute");
-    assert!(error.to_string().contains("no answer within"), "{error}");
+    assert!(error.to_string().contains("no response within"), "{error}");
     cluster.network.freeze(&address(1), false);
     client.ids().allocate(1).await.expect("allocated");
 }
@@ -116,7 +116,7 @@ async fn replicas_of_another_cluster_are_not_asked() {
     assert!(
         error
             .to_string()
-            .contains("make a new client for the other cluster"),
+            .contains("create a new client for the other cluster"),
         "{error}"
     );
 }

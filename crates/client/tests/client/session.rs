@@ -223,7 +223,7 @@ async fn closing_without_a_leader_ends_at_the_deadline_and_says_so() {
         cluster.kill(node);
     }
     let error = session.close().await.expect_err("nobody confirms");
-    assert!(error.to_string().contains("will expire by itself"), "{error}");
+    assert!(error.to_string().contains("will expire automatically"), "{error}");
     sleep(Duration::from_secs(1)).await;
     assert_eq!(*states.borrow(), SessionState::Closed);
 }
