@@ -12,42 +12,42 @@ const ROUNDS_MAX: u32 = 10_000;
 /// More clients than this are not told apart from a broken number.
 const CLIENTS_MAX: usize = 100_000;
 
-/// Speed of etcd's API, at three replicas of Quorate and at three members of etcd.
+/// Benchmarks the etcd API on three Quorate replicas and on three etcd members.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "quorate-bench-etcd")]
 pub(crate) struct Options {
-    /// An etcd binary; without it Quorate is measured alone.
+    /// Path of an etcd binary; without it, only Quorate is measured.
     #[arg(long, value_name = "PATH")]
     pub(crate) etcd: Option<PathBuf>,
-    /// A quorate binary; without it etcd is measured alone.
+    /// Path of a quorate binary; without it, only etcd is measured.
     #[arg(long, value_name = "PATH")]
     pub(crate) quorate: Option<PathBuf>,
-    /// What is measured: put, txn, get, get-serializable, keepalive, watch, kill.
+    /// Operations to measure: put, txn, get, get-serializable, keepalive, watch, kill.
     #[arg(
         long,
         value_delimiter = ',',
         default_value = "put,txn,get,get-serializable,keepalive,watch"
     )]
     pub(crate) ops: Vec<Op>,
-    /// Clients of a closed loop; each has one call under way.
+    /// Numbers of closed-loop clients; each client has one request in flight.
     #[arg(long, value_delimiter = ',', default_value = "1,64,1000")]
     pub(crate) clients: Vec<usize>,
-    /// Watchers of one key, for `watch`.
+    /// Numbers of watchers on one key, for `watch`.
     #[arg(long, value_delimiter = ',', default_value = "100,1000,10000")]
     pub(crate) watchers: Vec<usize>,
-    /// How long each stretch is.
+    /// Duration of each measurement, in seconds.
     #[arg(long, default_value_t = 5.0)]
     pub(crate) seconds: f64,
-    /// Stretches of each system in each row; kills of each system and client.
+    /// Measurements per system for each result row; for `kill`, leader kills per system and client.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: u32,
-    /// A file to which a line for each row is appended.
+    /// Append one JSON line for each result row to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// A new directory for data and logs, kept afterwards; take one on the disk that you want to measure.
+    /// New directory in which to keep data and logs; put it on the disk that you want to measure.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
-    /// The commit of the quorate binary, for the record.
+    /// Commit of the quorate binary, recorded with the results.
     #[arg(long, default_value = "unknown")]
     pub(crate) commit: String,
 }
@@ -61,18 +61,18 @@ impl Options {
         }
         for (flag, path) in [("--etcd", &self.etcd), ("--quorate", &self.quorate)] {
             if let Some(path) = path.as_ref().filter(|path| !path.is_file()) {
-                return refuse(format!("{flag} names {}, which is no file", path.display()));
+                return refuse(format!("{flag} {} is not a file", path.display()));
             }
         }
         if !(1..=ROUNDS_MAX).contains(&self.rounds) {
-            return refuse(format!("--rounds is {}; take 1 to {ROUNDS_MAX}", self.rounds));
+            return refuse(format!("--rounds is {}; use 1 to {ROUNDS_MAX}", self.rounds));
         }
         if !(0.1..=3_600.0).contains(&self.seconds) {
-            return refuse(format!("--seconds is {}; take 0.1 to 3600", self.seconds));
+            return refuse(format!("--seconds is {}; use 0.1 to 3600", self.seconds));
         }
         for (flag, counts) in [("--clients", &self.clients), ("--watchers", &self.watchers)] {
             if let Some(count) = counts.iter().find(|count| !(1..=CLIENTS_MAX).contains(*count)) {
-                return refuse(format!("{flag} has {count}; take 1 to {CLIENTS_MAX}"));
+                return refuse(format!("{flag} has {count}; use 1 to {CLIENTS_MAX}"));
             }
         }
         if self.ops.contains(&Op::Kill) && !crate::kill::IS_BUILT {

@@ -131,7 +131,8 @@ impl Crowd {
             .spawn()
             .map_err(|cause| BenchError::io(format!("start {}", self.program.display()), cause))?;
         let lines = child.stdout.take();
-        let lines = lines.ok_or_else(|| BenchError::Broken("a worker's output is not there".to_owned()))?;
+        let lines =
+            lines.ok_or_else(|| BenchError::Broken("a worker process has no standard output".to_owned()))?;
         let listener = self.listeners.spawn(listen(lines, Arc::clone(&self.heard)));
         self.processes.push((child, listener));
         Ok(())
@@ -143,10 +144,10 @@ impl Crowd {
         for pid in self.pids() {
             let mut command = Command::new(program);
             let done = command.args(arguments).arg(pid.to_string()).status().await;
-            let what = || format!("lower the priority of worker process {pid} by {program}");
+            let what = || format!("lower the priority of worker process {pid} with {program}");
             let status = done.map_err(|cause| BenchError::io(what(), cause))?;
             if !status.success() {
-                return Err(BenchError::Broken(format!("{} ended with {status}", what())));
+                return Err(BenchError::Broken(format!("cannot {}: {status}", what())));
             }
         }
         Ok(())
@@ -174,11 +175,11 @@ impl Crowd {
         };
         let why = match timeout(patience, all).await {
             Ok(said) if said.ended == 0 => return Ok(said),
-            Ok(_) => "a process of theirs ended; it has said why".to_owned(),
+            Ok(_) => "a worker process exited; see its error output".to_owned(),
             Err(_) => {
                 let said = self.heard.lock();
                 let (ready, over) = (said.ready_ns.len(), said.over);
-                format!("of {count} sessions {ready} are confirmed, {over} are over")
+                format!("of {count} sessions, {ready} are confirmed and {over} have ended")
             }
         };
         Err(BenchError::Unsettled {
@@ -192,7 +193,7 @@ impl Crowd {
     pub(crate) async fn kill_last(&mut self) -> Result<(), BenchError> {
         let last = self.processes.pop();
         let (mut last, listener) =
-            last.ok_or_else(|| BenchError::Broken("there is nobody to kill".to_owned()))?;
+            last.ok_or_else(|| BenchError::Broken("there is no worker process to kill".to_owned()))?;
         listener.abort();
         let killed = last.kill().await;
         killed.map_err(|cause| BenchError::io("kill a worker", cause))

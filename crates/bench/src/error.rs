@@ -44,7 +44,7 @@ pub enum BenchError {
         cause: io::Error,
     },
     /// The bench itself is broken.
-    #[error("the bench is broken: {0}; please report it")]
+    #[error("internal error in the benchmark: {0}; please report it")]
     Broken(String),
 }
 

@@ -64,7 +64,7 @@ impl fmt::Display for Fault {
 
 /// A word that names no fault.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no fault; take kill, term, stop, transfer or none")]
+#[error("{0:?} is not a fault; use kill, term, stop, transfer or none")]
 pub struct UnknownFault(String);
 
 impl FromStr for Fault {
@@ -88,7 +88,7 @@ mod tests {
         let error = "crash".parse::<Fault>().expect_err("no such fault");
         assert_eq!(
             error.to_string(),
-            "\"crash\" is no fault; take kill, term, stop, transfer or none"
+            "\"crash\" is not a fault; use kill, term, stop, transfer or none"
         );
     }
 }

@@ -58,33 +58,33 @@ impl Options {
         let refuse = |what: String| Err(BenchError::Usage(what));
         if ![3, 5].contains(&self.replicas) {
             return refuse(format!(
-                "--replicas is {}; a failover takes 3 or 5",
+                "--replicas is {}; a failover needs 3 or 5",
                 self.replicas
             ));
         }
         if !(1..=ROUNDS_MAX).contains(&self.rounds) {
-            return refuse(format!("--rounds is {}; take 1 to {ROUNDS_MAX}", self.rounds));
+            return refuse(format!("--rounds is {}; use 1 to {ROUNDS_MAX}", self.rounds));
         }
         if self.faults.is_empty() && !self.restart_time {
             return refuse(
-                "there is no fault to measure; name one with --fault, or take --restart-time".to_owned(),
+                "there is no fault to measure; name one with --fault, or use --restart-time".to_owned(),
             );
         }
         if self.objects > OBJECTS_MAX {
             return refuse(format!(
-                "--objects is {}; the catalog has room for {OBJECTS_MAX}",
+                "--objects is {}; use at most {OBJECTS_MAX}",
                 self.objects
             ));
         }
         if self.ballast_mb > BALLAST_MB_MAX {
             return refuse(format!(
-                "--ballast-mb is {}; take at most {BALLAST_MB_MAX}",
+                "--ballast-mb is {}; use at most {BALLAST_MB_MAX}",
                 self.ballast_mb
             ));
         }
         match &self.compare_etcd {
             Some(path) if !path.is_file() => refuse(format!(
-                "--compare-etcd names {}, which is no file; give the path of an etcd binary",
+                "--compare-etcd {} is not a file; give the path of an etcd binary",
                 path.display()
             )),
             _ => Ok(()),

@@ -67,7 +67,7 @@ pub(crate) async fn run(
             system: system.name().to_owned(),
             after_s: WARM_UP_PATIENCE.as_secs(),
             why: format!(
-                "writes do not flow; the first failure: {:?}",
+                "too few writes were acknowledged during warm-up; first failure: {:?}",
                 first_failure(&open.so_far())
             ),
         });

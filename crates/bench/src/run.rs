@@ -48,7 +48,7 @@ pub async fn failover(options: &Options, progress: &Progress) -> Result<Report, 
     };
     let group = Box::new(quorate::Group::start(options, place.path()).await?);
     progress(format!(
-        "{} replicas run in {}",
+        "started {} replicas in {}",
         options.replicas,
         place.path().display()
     ));
@@ -62,12 +62,12 @@ pub async fn failover(options: &Options, progress: &Progress) -> Result<Report, 
     if let Some(program) = &options.compare_etcd {
         for timing in Timing::ALL {
             let etcd = etcd::Group::start(program, timing, options.replicas, place.path()).await?;
-            progress(format!("{} runs", etcd.name()));
+            progress(format!("started {}", etcd.name()));
             others.push(Box::new(etcd));
         }
     }
     let meter =
-        Meter::start(place.path()).map_err(|cause| BenchError::io("watch the machine's pauses", cause))?;
+        Meter::start(place.path()).map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
     if let Err(error) = measure(options, &group, &others, &meter, progress, &mut report).await {
         report.aborted = Some(with_causes(&error));
     }
@@ -133,7 +133,7 @@ fn tell(system: &dyn System, fault: &str, number: u32, rounds: u32, round: &Roun
     );
     let (failed, lost, doubled) = (round.failed, round.tally.lost, round.tally.doubled);
     progress(format!(
-        "{} {fault} {number} of {rounds}: {gap}, {failed} failed, {lost} lost, {doubled} doubled",
+        "{} {fault} {number} of {rounds}: {gap}, {failed} failed, {lost} lost, {doubled} duplicated",
         system.name()
     ));
 }

@@ -86,9 +86,9 @@ impl SessionReport {
         let (leader, followers) = self.cores.split_first().unwrap_or((&0.0, &[]));
         let followers: Vec<String> = followers.iter().map(|cores| format!("{cores:.2}")).collect();
         let mut text = format!(
-            "{sessions:>12} sessions over {connections} connections, a keep-alive each {keep_alive:?}\n\
-             {leader:>12.2} cores busy at the leader ({} at the others, {:.2} at the workers)\n\
-             {:>12} bytes of the leader's memory for each session\n",
+            "{sessions:>12} sessions over {connections} connections, one keepalive every {keep_alive:?}\n\
+             {leader:>12.2} cores busy on the leader ({} on the followers, {:.2} on the workers)\n\
+             {:>12} bytes of leader memory per session\n",
             followers.join(" and "),
             self.workers_cores,
             self.bytes_per_session,
@@ -96,14 +96,14 @@ impl SessionReport {
         if let Some(of) = &self.resumed_ms {
             let _ = writeln!(
                 text,
-                "{:>12.0} ms after the leader's death half of them were resumed (p90 {:.0}, max {:.0})\n\
-                 {:>12} of them were lost",
+                "{:>12.0} ms median time to resume after the leader is killed (p90 {:.0}, max {:.0})\n\
+                 {:>12} sessions lost",
                 of.p50, of.p90, of.max, self.lost
             );
             let counts: Vec<String> = self.resumed.iter().map(usize::to_string).collect();
             let _ = writeln!(
                 text,
-                "resumed in each tenth of a second after it: {}",
+                "sessions resumed in each 100 ms after the kill: {}",
                 counts.join(" ")
             );
         }
@@ -147,7 +147,7 @@ pub async fn sessions(options: &SessionOptions, progress: &Progress) -> Result<S
     let cluster = Cluster::start(plan).await?;
     let leader = leader(&cluster).await?;
     let bytes_before = memory(leader);
-    progress(format!("{} replicas run", options.replicas));
+    progress(format!("started {} replicas", options.replicas));
 
     let mut crowd = Crowd::new(options.program.clone(), &cluster.seeds());
     let hired = Hired {
@@ -193,7 +193,7 @@ pub async fn sessions(options: &SessionOptions, progress: &Progress) -> Result<S
             .values()
             .map(|at| at.saturating_sub(killed_ns))
             .collect();
-        progress(format!("{} sessions are resumed", resumed_ns.len()));
+        progress(format!("{} sessions were resumed", resumed_ns.len()));
     }
     drop(crowd);
     cluster.stop(READY_PATIENCE).await;
@@ -214,7 +214,7 @@ pub async fn sessions(options: &SessionOptions, progress: &Progress) -> Result<S
 async fn leader(cluster: &Cluster) -> Result<&Process, BenchError> {
     let leader = cluster.ready(READY_PATIENCE).await?;
     let process = cluster.process_at(&leader.address);
-    process.ok_or_else(|| BenchError::Broken("the leader is none of ours".to_owned()))
+    process.ok_or_else(|| BenchError::Broken("the leader is not one of the benchmark's replicas".to_owned()))
 }
 
 fn memory(process: &Process) -> u64 {
@@ -255,27 +255,28 @@ impl SessionOptions {
             ..
         } = *self;
         if ![1, 3, 5].contains(&replicas) {
-            return refuse(format!("--replicas is {replicas}; take 1, 3 or 5"));
+            return refuse(format!("--replicas is {replicas}; use 1, 3 or 5"));
         }
         if !(1..=SESSIONS_MAX).contains(&sessions) {
-            return refuse(format!("--sessions is {sessions}; take 1 to {SESSIONS_MAX}"));
+            return refuse(format!("--sessions is {sessions}; use 1 to {SESSIONS_MAX}"));
         }
         let most = sessions.min(CONNECTIONS_MAX);
         if !(1..=most).contains(&connections) {
-            return refuse(format!("--connections is {connections}; take 1 to {most}"));
+            return refuse(format!("--connections is {connections}; use 1 to {most}"));
         }
         if connections + OTHER_FILES > open_files_max {
             return refuse(format!(
-                "--connections is {connections}, and a process of this user may open {open_files_max} files: raise that \
-                 limit (`ulimit -Hn`, as root), or take fewer"
+                "--connections is {connections}, but this user's processes may open only \
+                 {open_files_max} files; raise that limit (`ulimit -Hn`, as root) or use fewer \
+                 connections"
             ));
         }
         let keep_alive_ms = self.keep_alive.as_millis();
         if !(334..=60_000).contains(&keep_alive_ms) {
-            return refuse(format!("--keep-alive-ms is {keep_alive_ms}; take 334 to 60000"));
+            return refuse(format!("--keep-alive-ms is {keep_alive_ms}; use 334 to 60000"));
         }
         if self.time.is_zero() {
-            return refuse("--seconds is 0; take at least 1".to_owned());
+            return refuse("--seconds is 0; use at least 1".to_owned());
         }
         Ok(())
     }
@@ -340,12 +341,12 @@ mod tests {
             load: [Some(0.5), None],
             at_unix_ms: 7,
         };
-        let want = "         100 sessions over 10 connections, a keep-alive each 5s
-        0.42 cores busy at the leader (0.05 and 0.06 at the others, 0.50 at the workers)
-        4321 bytes of the leader's memory for each session
-          90 ms after the leader's death half of them were resumed (p90 120, max 120)
-           0 of them were lost
-resumed in each tenth of a second after it: 1 1
+        let want = "         100 sessions over 10 connections, one keepalive every 5s
+        0.42 cores busy on the leader (0.05 and 0.06 on the followers, 0.50 on the workers)
+        4321 bytes of leader memory per session
+          90 ms median time to resume after the leader is killed (p90 120, max 120)
+           0 sessions lost
+sessions resumed in each 100 ms after the kill: 1 1
 ";
         assert_eq!(report.table(), want);
         let line: serde_json::Value = serde_json::from_str(&report.json_line()).expect("JSON");

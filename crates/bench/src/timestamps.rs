@@ -75,9 +75,9 @@ impl TimestampReport {
     pub fn table(&self) -> String {
         let mut text = format!(
             "{:>12} timestamps/s by {BATCHED_CALLERS} callers of one client, {BATCH} at a time\n\
-             {:>12} requests/s for one timestamp over {streams} streams, one under way on each\n\
+             {:>12} requests/s for one timestamp over {streams} streams, one in flight on each\n\
              {:>12} ids/s by {BATCHED_CALLERS} callers of one client, {BATCH} at a time\n\
-             {:>12} requests/s for one id from {streams} clients, one under way from each\n",
+             {:>12} requests/s for one id from {streams} clients, one in flight from each\n",
             self.batched_per_s,
             self.requests_per_s,
             self.ids_per_s,
@@ -86,7 +86,7 @@ impl TimestampReport {
         );
         let gaps = [
             ("a timestamp", &self.gap_ms),
-            ("an answer to a write", &self.write_gap_ms),
+            ("a write response", &self.write_gap_ms),
         ];
         for (what, gap) in gaps {
             if let Some(gap) = gap {
@@ -140,7 +140,7 @@ pub async fn timestamps(
     let connect = || Client::connect(cluster.seeds()).map_err(BenchError::call("connect to the cluster"));
     let client = connect()?;
     served(&client).await?;
-    progress(format!("{} replicas serve timestamps", options.replicas));
+    progress(format!("{} replicas are serving timestamps", options.replicas));
 
     let callers: Vec<Client> = (0..BATCHED_CALLERS).map(|_| client.clone()).collect();
     let batched_per_s = rate(&callers, BATCH, options.time, timestamps_of).await?;
@@ -169,7 +169,8 @@ pub async fn timestamps(
     for death in 1..=options.deaths {
         let [timestamp, write] = silences(&cluster, &client).await?;
         progress(format!(
-            "death {death} of {}: {timestamp:.1?} without a timestamp, {write:.1?} without an answer to a write",
+            "kill {death} of {}: {timestamp:.1?} without a timestamp, {write:.1?} without a write \
+             response",
             options.deaths
         ));
         gaps.push(crate::clock::ns(timestamp));
@@ -195,16 +196,16 @@ impl TimestampOptions {
     fn check(&self) -> Result<(), BenchError> {
         let refuse = |what: String| Err(BenchError::Usage(what));
         if ![1, 3, 5].contains(&self.replicas) {
-            return refuse(format!("--replicas is {}; take 1, 3 or 5", self.replicas));
+            return refuse(format!("--replicas is {}; use 1, 3 or 5", self.replicas));
         }
         if self.replicas == 1 && self.deaths > 0 {
-            return refuse("one replica has no successor; take --deaths 0 or more replicas".to_owned());
+            return refuse("a single replica cannot fail over; use --deaths 0 or more replicas".to_owned());
         }
         if !(1..=1_000).contains(&self.streams) {
-            return refuse(format!("--streams is {}; take 1 to 1000", self.streams));
+            return refuse(format!("--streams is {}; use 1 to 1000", self.streams));
         }
         if self.time.is_zero() {
-            return refuse("--seconds is 0; take at least 1".to_owned());
+            return refuse("--seconds is 0; use at least 1".to_owned());
         }
         Ok(())
     }
@@ -213,7 +214,7 @@ impl TimestampOptions {
 /// Takes the first timestamp of a client, which also connects it.
 async fn served(client: &Client) -> Result<(), BenchError> {
     let taken = client.timestamps().one().await;
-    taken.map(drop).map_err(BenchError::call("take a timestamp"))
+    taken.map(drop).map_err(BenchError::call("allocate a timestamp"))
 }
 
 async fn timestamps_of(client: Client, count: u32) -> Result<(), quorate_client::Error> {
@@ -260,7 +261,7 @@ where
         failed => failed,
     };
     if let Ok(Some(Ok(error))) = failed {
-        return Err(BenchError::call("take timestamps or ids")(error));
+        return Err(BenchError::call("allocate timestamps or ids")(error));
     }
     let (after, elapsed) = (taken.load(Ordering::Relaxed), begun.elapsed());
     let per_s = u128::from(after - before) * 1_000_000 / elapsed.as_micros().max(1);
@@ -272,7 +273,8 @@ where
 async fn silences(cluster: &Cluster, client: &Client) -> Result<[Duration; 2], BenchError> {
     let leader = cluster.ready(READY_PATIENCE).await?;
     let leader = cluster.process_at(&leader.address);
-    let leader = leader.ok_or_else(|| BenchError::Broken("the leader is none of ours".to_owned()))?;
+    let leader = leader
+        .ok_or_else(|| BenchError::Broken("the leader is not one of the benchmark's replicas".to_owned()))?;
     let killed = OnceLock::new();
     let killing = async {
         sleep(AROUND_A_DEATH).await;
@@ -301,7 +303,7 @@ where
     loop {
         call()
             .await
-            .map_err(BenchError::call("have an answer while the leader dies"))?;
+            .map_err(BenchError::call("get a response during the failover"))?;
         if let Some(killed) = killed.get() {
             longest = longest.max(last.elapsed());
             if killed.elapsed() >= AROUND_A_DEATH {
@@ -364,7 +366,7 @@ mod tests {
             "3000003 ids/s",
             "10004 requests/s",
             "9.0 ms without a timestamp",
-            "8.0 ms without an answer",
+            "8.0 ms without a write response",
         ] {
             assert!(table.contains(figure), "{table}");
         }

@@ -7,7 +7,7 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::time::utc;
 
-/// See the module.
+/// Arguments of `quorate balance`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -18,13 +18,13 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Clone, Copy, clap::Subcommand)]
 enum Command {
-    /// Let everything stay where it is; what nobody holds is placed all the same
+    /// Pause balancing; unassigned work is still placed on workers
     #[command(after_help = "Example: quorate balance pause")]
     Pause,
-    /// Spread things again
+    /// Resume balancing
     #[command(after_help = "Example: quorate balance resume")]
     Resume,
-    /// Show whether it is paused
+    /// Show whether balancing is paused
     #[command(after_help = "Example: quorate balance status --output json | jq .paused")]
     Status,
 }
@@ -39,9 +39,9 @@ struct View {
 impl View {
     fn show(&self) -> String {
         match (self.paused, self.since_ms) {
-            (true, since) => format!("the balance is paused since {}\n", utc(since)),
-            (false, 0) => "the balance is on\n".to_owned(),
-            (false, since) => format!("the balance is on since {}\n", utc(since)),
+            (true, since) => format!("balancing is paused (since {})\n", utc(since)),
+            (false, 0) => "balancing is on\n".to_owned(),
+            (false, since) => format!("balancing is on (since {})\n", utc(since)),
         }
     }
 }
@@ -81,16 +81,16 @@ mod tests {
     #[test]
     fn since_when_for_people() {
         let cases = [
-            (false, 0, "the balance is on\n"),
+            (false, 0, "balancing is on\n"),
             (
                 false,
                 1_795_244_622_123,
-                "the balance is on since 2026-11-21 07:03:42Z\n",
+                "balancing is on (since 2026-11-21 07:03:42Z)\n",
             ),
             (
                 true,
                 1_795_244_622_123,
-                "the balance is paused since 2026-11-21 07:03:42Z\n",
+                "balancing is paused (since 2026-11-21 07:03:42Z)\n",
             ),
         ];
         for (paused, since_ms, want) in cases {

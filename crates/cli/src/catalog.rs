@@ -18,7 +18,7 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::Output;
 
-/// See the module.
+/// Arguments of `quorate catalog`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -35,16 +35,16 @@ pub(crate) struct Catalog {
 
 #[derive(Debug, clap::Subcommand)]
 enum What {
-    /// Databases: what collections are kept apart by
+    /// Manage databases, which group collections
     #[command(subcommand)]
     Database(database::Command),
-    /// Collections: what holds entities with the fields of a schema
+    /// Manage collections and their schemas
     #[command(subcommand)]
     Collection(collection::Command),
-    /// Partitions of a collection
+    /// Manage the partitions of a collection
     #[command(subcommand)]
     Partition(partition::Command),
-    /// Aliases: other names of collections
+    /// Manage aliases, which are alternative names for collections
     #[command(subcommand)]
     Alias(alias::Command),
 }
@@ -52,7 +52,7 @@ enum What {
 /// Where a collection is looked for.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct InDatabase {
-    /// The database
+    /// Database name
     #[arg(long = "database", value_name = "NAME", default_value = "default")]
     pub(crate) database: String,
 }
@@ -82,9 +82,9 @@ impl Dropped {
     pub(crate) fn show(&self, what: &str, name: &str) -> String {
         let name = crate::output::text::plain(name);
         if self.existed {
-            format!("{what} {name} is dropped\n")
+            format!("{what} {name} was dropped\n")
         } else {
-            format!("{what} {name} was not there\n")
+            format!("{what} {name} does not exist\n")
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::output::{Listed, Output, tabled, words};
 use crate::segment::view::Segment;
 use crate::segment::{Of, OfSome};
 
-/// See the module.
+/// Arguments of `quorate channel`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -28,16 +28,16 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show the channels of a collection, or of all
+    /// List the channels of one collection or of all collections
     #[command(after_help = "Example: quorate channel list --collection books --output json")]
     List {
         #[command(flatten)]
         of: OfSome,
     },
-    /// Show a channel and its segments that are not flushed
+    /// Show a channel and its unflushed segments
     #[command(after_help = "Example: quorate channel describe 0 --collection books")]
     Describe {
-        /// The shard, counted from 0
+        /// Shard number, starting at 0
         shard: u32,
         #[command(flatten)]
         of: Of,

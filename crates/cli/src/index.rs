@@ -14,7 +14,7 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::Output;
 
-/// See the module.
+/// Arguments of `quorate index`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -30,12 +30,12 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Create an index of a field; it is built afterwards
+    /// Create an index on a field; it is built in the background
     Create(Create),
-    /// Change how an index is served; without a change, only try again where its build was given up
+    /// Change an index's serving parameters and retry its failed builds; with no parameters, only retry
     #[command(after_help = "Example: quorate index alter vec --collection books --set mmap.enabled=true")]
     Alter {
-        /// Its name
+        /// Index name
         name: String,
         #[command(flatten)]
         of: Of,
@@ -49,7 +49,7 @@ enum Command {
     /// Drop an index
     #[command(after_help = "Example: quorate index drop vec --collection books")]
     Drop {
-        /// Its name
+        /// Index name
         name: String,
         #[command(flatten)]
         of: Of,
@@ -57,26 +57,26 @@ enum Command {
     /// Show one index
     #[command(after_help = "Example: quorate index describe vec --collection books")]
     Describe {
-        /// Its name
+        /// Index name
         name: String,
         #[command(flatten)]
         of: Of,
     },
-    /// Show all indexes of a collection
+    /// List the indexes of a collection
     #[command(after_help = "Example: quorate index list --collection books --output json")]
     List {
         #[command(flatten)]
         of: Of,
     },
-    /// Show how far indexes are built
+    /// Show the build progress of indexes
     #[command(after_help = "Example: quorate index progress vec --collection books --segments")]
     Progress {
-        /// Only the index of this name
+        /// Show only this index
         #[arg(required_if_eq("segments", "true"))]
         name: Option<String>,
         #[command(flatten)]
         of: Of,
-        /// For each segment
+        /// Show the progress of each segment
         #[arg(long)]
         segments: bool,
     },
@@ -107,19 +107,19 @@ Examples:
 struct Create {
     #[command(flatten)]
     of: Of,
-    /// The field
+    /// Field to index
     #[arg(long, value_name = "NAME")]
     field: String,
-    /// Its name; the field's when it is not given
+    /// Index name [default: the field name]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     name: String,
-    /// What it is
+    /// Index type
     #[arg(long = "type", value_name = "TYPE", default_value = "AUTOINDEX")]
     index_type: String,
-    /// How vectors are compared; the usual way for the field's type when it is not given
+    /// Metric for comparing vectors [default: the usual metric for the field's type]
     #[arg(long, value_name = "METRIC", default_value = "", hide_default_value = true)]
     metric: String,
-    /// A parameter of its build, or of how it is served; repeatable
+    /// Build or serving parameter; repeatable
     #[arg(long = "param", value_name = "KEY=VALUE", value_parser = property::parse)]
     params: Vec<Property>,
 }
@@ -154,9 +154,9 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
             let index_id = indexes.create_index(request).await?.index_id;
             output.result(&Created { index_id }, || {
                 sentence(
-                    "the index of field",
+                    "the index on field",
                     &of_field,
-                    &format!("is created with id {index_id}"),
+                    &format!("was created with id {index_id}"),
                 )
             })
         }
@@ -175,7 +175,7 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
                 ..Default::default()
             };
             indexes.alter_index(request).await?;
-            output.result(&Done {}, || sentence("index", &name, "is altered"))
+            output.result(&Done {}, || sentence("index", &name, "was altered"))
         }
         Command::Drop { name, of } => {
             let request = v1::DropIndexRequest {

@@ -12,7 +12,7 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::text::plain;
 
-/// See the module.
+/// Arguments of `quorate leader`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -23,15 +23,15 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show who leads, confirmed by a majority
+    /// Show the current leader, confirmed by a majority
     #[command(after_help = "Example: quorate leader show --output json | jq -r .client_address")]
     Show,
-    /// Hand leadership to another voter; answers when it leads
+    /// Transfer leadership to another voter and wait until it is the leader
     #[command(after_help = "Examples:
   quorate leader transfer
   quorate leader transfer --to quorate-1")]
     Transfer {
-        /// The replica that is to lead, by name or node id; without, the one that has the most of the log
+        /// New leader, by name or node id [default: the most up-to-date voter]
         #[arg(long, value_name = "NAME|ID", value_parser = NonEmptyStringValueParser::new())]
         to: Option<String>,
     },
@@ -71,8 +71,8 @@ async fn confirmed(client: &Client) -> Result<Leader, Failure> {
         Ok(_) => {}
         Err(error @ Error::Unavailable { .. }) => {
             return Err(Failure::Unavailable(format!(
-                "no leader with a majority: {} says that it leads, but a read was not answered ({error}); \
-                 `quorate status` tells which replicas are missing",
+                "no leader with a majority: {} claims to be the leader, but a read got no response \
+                 ({error}); run `quorate status` to see which replicas are missing",
                 believed.address
             )));
         }
@@ -100,7 +100,7 @@ fn node(text: &str, members: &[v1::MemberInfo]) -> Result<NodeId, Failure> {
             .map(|member| format!("{} ({})", member.name, member.node_id))
             .collect();
         Failure::Usage(format!(
-            "--to {text}: no replica has this name or node id; there are {}",
+            "--to {text}: no replica has this name or node id; the replicas are {}",
             known.join(", ")
         ))
     })
@@ -124,7 +124,7 @@ impl View {
             &self.name
         };
         let line = format!(
-            "{name} (node {}) leads at {}, term {}",
+            "{name} (node {}) is the leader at {}, term {}",
             self.node_id, self.client_address, self.term
         );
         plain(&line) + "\n"
@@ -167,7 +167,7 @@ mod tests {
             assert_eq!(got, want, "{text:?}");
         }
         let error = node("x", &members()).unwrap_err();
-        let want = "--to x: no replica has this name or node id; there are a (1), 1 (2), c\u{1b} (3)";
+        let want = "--to x: no replica has this name or node id; the replicas are a (1), 1 (2), c\u{1b} (3)";
         assert_eq!(error, Failure::Usage(want.to_owned()));
     }
 
@@ -179,14 +179,17 @@ mod tests {
             term: Term(7),
         };
         let view = View::of(&leader, &members());
-        assert_eq!(view.show(), "c\\u{1b} (node 3) leads at 10.0.0.3:2379, term 7\n");
+        assert_eq!(
+            view.show(),
+            "c\\u{1b} (node 3) is the leader at 10.0.0.3:2379, term 7\n"
+        );
         assert_eq!(
             json_line(&view).unwrap(),
             "{\"node_id\":3,\"name\":\"c\\u001b\",\"client_address\":\"10.0.0.3:2379\",\"term\":7}\n"
         );
         assert_eq!(
             View::of(&leader, &[]).show(),
-            "a replica (node 3) leads at 10.0.0.3:2379, term 7\n"
+            "a replica (node 3) is the leader at 10.0.0.3:2379, term 7\n"
         );
     }
 }

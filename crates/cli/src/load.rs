@@ -24,12 +24,12 @@ struct What {
     collection: String,
     #[command(flatten)]
     within: InDatabase,
-    /// Only this partition; may be given again. Without, the whole collection
+    /// Only this partition; repeatable [default: the whole collection]
     #[arg(long = "partition", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     partitions: Vec<String>,
 }
 
-/// See the module.
+/// Arguments of `quorate load`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -40,18 +40,19 @@ pub(crate) struct Load {
     connection: Connection,
     #[command(flatten)]
     what: What,
-    /// In how many replicas [default: as many as there are, or one]
+    /// Number of collection replicas [default: unchanged if loaded; otherwise one per resource group, or one]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
-    /// The group of query nodes that serves it; given again, replicas are in the groups in turn
+    /// Resource group that serves the collection; if repeated, replicas are assigned to the groups
+    /// round-robin
     #[arg(long = "resource-group", value_name = "NAME")]
     resource_groups: Vec<String>,
-    /// Wait until all of it is served, as long as --deadline-ms allows
+    /// Wait until loading is complete, up to --deadline-ms
     #[arg(long)]
     wait: bool,
 }
 
-/// See the module.
+/// Arguments of `quorate release`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example: quorate release books --partition y2024 --partition y2025")]
 pub(crate) struct Release {
@@ -139,7 +140,7 @@ async fn wait(client: &Client, what: &What, until: Instant) -> Result<(), Failur
         }
         if Instant::now() + PAUSE > until {
             return Err(Failure::Failed(format!(
-                "{} % of it is served when the deadline is over; it goes on: see `quorate loaded state {}`",
+                "timed out with {} % loaded; loading continues: see `quorate loaded state {}`",
                 progress.percent, what.collection
             )));
         }

@@ -15,7 +15,7 @@ use crate::output::Output;
 
 pub(crate) use view::{Leadership, Load, Node};
 
-/// See the module.
+/// Arguments of `quorate loaded`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -26,47 +26,47 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show all loaded collections of a database
+    /// List the loaded collections of a database
     #[command(after_help = "Example: quorate loaded list --database library")]
     List {
         #[command(flatten)]
         within: InDatabase,
     },
-    /// Show how far a collection, or some partitions of it, are loaded
+    /// Show the load progress of a collection or of some of its partitions
     #[command(
         after_help = "Example: quorate loaded state books --partition y2026 --output json | jq .percent"
     )]
     State {
         #[command(flatten)]
         of: Of,
-        /// Only this partition; may be given again
+        /// Only this partition; repeatable
         #[arg(long = "partition", value_name = "NAME")]
         partitions: Vec<String>,
     },
-    /// Show the loaded partitions of a collection
+    /// List the loaded partitions of a collection
     #[command(after_help = "Example: quorate loaded partitions books")]
     Partitions {
         #[command(flatten)]
         of: Of,
     },
-    /// Show the replicas in which a collection is served, with their query nodes
+    /// List the replicas of a collection and their query nodes
     #[command(after_help = "Example: quorate loaded replicas books")]
     Replicas {
         #[command(flatten)]
         of: Of,
     },
-    /// Show who leads each shard: whom a search is to ask
+    /// List the shard leaders, which receive search requests
     #[command(after_help = "Example: quorate loaded leaders books")]
     Leaders {
         #[command(flatten)]
         of: Of,
     },
-    /// Show the segments of a replica, with their query nodes
+    /// List the segments of a collection replica and their query nodes
     #[command(after_help = "Example: quorate loaded segments books --replica 41")]
     Segments {
         #[command(flatten)]
         of: Of,
-        /// Its id: see `quorate loaded replicas`
+        /// Replica id, as shown by `quorate loaded replicas`
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
         replica: u64,
     },

@@ -22,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// What is waited for is told this often.
 const TELL_EVERY: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// Arguments of `quorate member`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -33,46 +33,50 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show all members, and how far each has come
+    /// List the members and their replication lag
     #[command(after_help = "Example: quorate member list --output json | jq -r 'select(.voter) | .name'")]
     List,
-    /// Wait until new replicas have joined and caught up; they do not vote yet
+    /// Wait until new replicas have joined as learners and caught up
     #[command(after_help = "\
-Start each new replica first, with an empty data directory and a list that names it and at least one member; it joins by itself.
-Then let it vote:  quorate member promote NAME...")]
+Start each new replica first, with an empty data directory and a --replicas list that includes
+itself and at least one member; it joins automatically. Then make it a voter:
+  quorate member promote NAME...")]
     Add {
         #[command(flatten)]
         members: Names,
     },
-    /// Let replicas vote that have joined; several at once, in one change
+    /// Promote one or more learners to voters in a single membership change
     #[command(after_help = "Example, from three voters to five: quorate member promote quorate-3 quorate-4")]
     Promote {
         #[command(flatten)]
         members: Names,
-        /// Accept an even number of voters, which bears no more failures than the odd one below
+        /// Allow an even number of voters, which tolerates no more failures than one voter fewer
         #[arg(long)]
         force: bool,
     },
-    /// Remove members for good; several at once, in one change
+    /// Permanently remove one or more members in a single membership change
     #[command(after_help = "\
 Example, from five voters to three: quorate member remove quorate-3 quorate-4
 
-A removed replica stops by itself. Its data directory is of no more use: delete it. A leader that is removed hands over first.")]
+A removed replica stops automatically. Delete its data directory, which cannot be reused.
+If the leader is removed, it transfers leadership first.")]
     Remove {
         #[command(flatten)]
         members: Names,
-        /// Accept an even number of voters, which bears no more failures than the odd one below
+        /// Allow an even number of voters, which tolerates no more failures than one voter fewer
         #[arg(long)]
         force: bool,
     },
-    /// Let one replica vote in the place of another, in one change
-    #[command(after_help = "\
-A replica that lost its data directory needs no command: started again under its name, it joins and takes its old place.")]
+    /// Replace a voter with a learner in a single membership change
+    #[command(
+        after_help = "A replica that lost its data directory does not need this command: restart it with \
+                      the same name, and it rejoins and replaces its old membership."
+    )]
     Replace {
-        /// The member that leaves, by name or node id
+        /// Member to remove, by name or node id
         #[arg(value_name = "OLD", value_parser = NonEmptyStringValueParser::new())]
         old: String,
-        /// The replica that has joined and takes its place, by name or node id
+        /// Learner to promote, by name or node id
         #[arg(value_name = "NEW", value_parser = NonEmptyStringValueParser::new())]
         new: String,
     },
@@ -149,7 +153,7 @@ async fn caught_up(client: &Client, names: &[String], until: Instant) -> Result<
         };
         if Instant::now() + LOOK_EVERY >= until {
             return Err(Failure::Failed(format!(
-                "{why}; look at its log, or allow more time with --deadline-ms"
+                "{why}; check its log, or allow more time with --deadline-ms"
             )));
         }
         if told.elapsed() >= TELL_EVERY {

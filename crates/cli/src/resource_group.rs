@@ -14,7 +14,7 @@ use crate::output::table::{Column, left, pairs, right};
 use crate::output::time::utc;
 use crate::output::{Listed, Output, tabled};
 
-/// See the module.
+/// Arguments of `quorate resource-group`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -25,39 +25,40 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Create a group
+    /// Create a resource group
     #[command(after_help = "Example: quorate resource-group create fast")]
     Create {
-        /// Its name
+        /// Resource group name
         name: String,
     },
-    /// Drop a group without nodes and replicas
+    /// Drop a resource group that has no nodes and no replicas
     #[command(after_help = "Example: quorate resource-group drop fast")]
     Drop {
-        /// Its name
+        /// Resource group name
         name: String,
     },
-    /// Show all groups
+    /// List all resource groups
     #[command(after_help = "Example: quorate resource-group list --output json")]
     List,
-    /// Show one group with its query nodes
+    /// Show a resource group and its query nodes
     #[command(after_help = "Example: quorate resource-group describe fast")]
     Describe {
-        /// Its name [default: the default group]
+        /// Resource group name [default: the default group]
         #[arg(default_value = "", hide_default_value = true)]
         name: String,
     },
-    /// Put a query node into another group than it names itself; also after a restart it is there
+    /// Move a query node to another resource group; this overrides the node's own setting, even after a
+    /// restart
     #[command(after_help = "Example: quorate resource-group transfer-node query-7 --to fast")]
     TransferNode {
-        /// The node's name
+        /// Query node name
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         node: String,
-        /// The group where it is to be [default: the default group]
+        /// Target resource group [default: the default group]
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         to: String,
     },
-    /// Put replicas of a collection into another group
+    /// Move replicas of a collection to another resource group
     #[command(after_help = "Example: quorate resource-group transfer-replica books --to fast")]
     TransferReplica {
         /// The collection, by name or alias
@@ -65,13 +66,13 @@ enum Command {
         collection: String,
         #[command(flatten)]
         within: InDatabase,
-        /// The group where they are [default: the default group]
+        /// Source resource group [default: the default group]
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         from: String,
-        /// The group where they are to be [default: the default group]
+        /// Target resource group [default: the default group]
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         to: String,
-        /// How many
+        /// Number of replicas to move
         #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         replicas: u32,
     },
@@ -145,7 +146,7 @@ async fn act(command: Command, client: &Client, output: &Output) -> Result<(), F
                 name: name.clone(),
             };
             query.create_resource_group(request).await?;
-            output.result(&Done {}, || sentence("resource group", &name, "is created"))
+            output.result(&Done {}, || sentence("resource group", &name, "was created"))
         }
         Command::Drop { name } => {
             let request = v1::DropResourceGroupRequest {

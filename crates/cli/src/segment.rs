@@ -19,7 +19,7 @@ use crate::works::explaining;
 /// Between two questions whether a flush is done.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// Arguments of `quorate segment`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -35,51 +35,51 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show the segments of a collection
+    /// List the segments of a collection
     #[command(after_help = "Example: quorate segment list --collection books --state flushed --output json")]
     List {
         #[command(flatten)]
         of: Of,
-        /// Only those in this state; may be repeated
+        /// Only segments in this state; repeatable
         #[arg(long = "state", value_enum, value_name = "STATE")]
         states: Vec<State>,
-        /// Only those of the partition with this id
+        /// Only segments of the partition with this id
         #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
         partition: u64,
-        /// Only those of this shard, counted from 0
+        /// Only segments of this shard (numbered from 0)
         #[arg(long, value_name = "NUMBER")]
         shard: Option<u32>,
     },
     /// Show one segment with its files
     #[command(after_help = "Example: quorate segment describe 4711 --collection books")]
     Describe {
-        /// Its id
+        /// Segment id
         id: u64,
         #[command(flatten)]
         of: Of,
     },
-    /// Let data nodes write down what is not in files yet
+    /// Seal growing segments so that data nodes flush them to storage
     #[command(after_help = "\
 Examples:
   quorate segment flush --collection books --wait
   quorate segment flush --all")]
     Flush {
-        /// The segments; none: all of the collection
+        /// Segment ids [default: all segments of the collection]
         #[arg(conflicts_with = "all")]
         ids: Vec<u64>,
         #[command(flatten)]
         of: OfSome,
-        /// Of all collections
+        /// Flush all collections
         #[arg(long, conflicts_with = "collection", required_unless_present = "collection")]
         all: bool,
-        /// Wait until it is done, as long as --deadline-ms allows
+        /// Wait until the flush is complete, up to --deadline-ms
         #[arg(long)]
         wait: bool,
     },
-    /// Drop segments with their rows, for good
+    /// Permanently drop segments and their rows
     #[command(after_help = "Example: quorate segment drop 4711 4712 --collection books")]
     Drop {
-        /// The segments
+        /// Segment ids
         #[arg(required = true)]
         ids: Vec<u64>,
         #[command(flatten)]
@@ -115,7 +115,7 @@ pub(crate) struct Of {
     /// The collection, by name or alias
     #[arg(long, value_name = "NAME")]
     collection: String,
-    /// Its database
+    /// Database name
     #[arg(long, value_name = "NAME", default_value = "default")]
     database: String,
 }
@@ -126,7 +126,7 @@ pub(crate) struct OfSome {
     /// The collection, by name or alias
     #[arg(long, value_name = "NAME")]
     collection: Option<String>,
-    /// Its database
+    /// Database name
     #[arg(long, value_name = "NAME", default_value = "default")]
     database: String,
 }
@@ -264,9 +264,9 @@ async fn flush(
     };
     output.result(&view, || {
         let done = if flushed {
-            "everything is in files"
+            "the flush is complete"
         } else {
-            "the flush is under way"
+            "the flush is in progress"
         };
         format!("{done}\n")
     })
@@ -300,7 +300,7 @@ fn not_flushed(of: Option<&Of>, open: &[u64]) -> String {
             let why = explaining(&of.collection, &of.database, &part);
             (
                 format!("segment {first} is"),
-                format!("`{why}` says what that waits for"),
+                format!("`{why}` shows what it is waiting for"),
             )
         }
         _ => (
@@ -308,7 +308,7 @@ fn not_flushed(of: Option<&Of>, open: &[u64]) -> String {
             "`quorate segment list --collection NAME --state sealed` shows them".to_owned(),
         ),
     };
-    format!("{what} not in files when the deadline is over; the flush goes on: {ask}")
+    format!("timed out: {what} not flushed yet; the flush continues: {ask}")
 }
 
 async fn drop_segments(
@@ -340,20 +340,20 @@ mod tests {
             (
                 Some(of("default")),
                 &[12, 13],
-                "segment 12 is not in files when the deadline is over; the flush goes on: `quorate explain books --segment 12` \
-                 says what that waits for",
+                "timed out: segment 12 is not flushed yet; the flush continues: `quorate explain books \
+                 --segment 12` shows what it is waiting for",
             ),
             (
                 Some(of("demo")),
                 &[12],
-                "segment 12 is not in files when the deadline is over; the flush goes on: `quorate explain books --database \
-                 demo --segment 12` says what that waits for",
+                "timed out: segment 12 is not flushed yet; the flush continues: `quorate explain books \
+                 --database demo --segment 12` shows what it is waiting for",
             ),
             (
                 None,
                 &[],
-                "some segments are not in files when the deadline is over; the flush goes on: `quorate segment list \
-                 --collection NAME --state sealed` shows them",
+                "timed out: some segments are not flushed yet; the flush continues: `quorate segment \
+                 list --collection NAME --state sealed` shows them",
             ),
         ];
         for (of, open, want) in cases {

@@ -13,7 +13,7 @@ use crate::output::table::{Column, left, right};
 use crate::output::time::{millis, utc};
 use crate::output::{Listed, Output, words};
 
-/// See the module.
+/// Arguments of `quorate sessions`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show all live sessions
+    /// List all live sessions
     #[command(after_help = "Example: quorate sessions list --kind query-node --output json")]
     List {
         /// Only the sessions of this kind of worker

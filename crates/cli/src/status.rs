@@ -21,14 +21,14 @@ use picture::{Picture, Replica};
 /// How long a replica may take to tell its status while others have told theirs.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// Arguments of `quorate status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate status --seeds quorate-0:2379,quorate-1:2379
   quorate status --output json | jq .leader.name
 
-Exit code 3 when no leader with a majority answers.")]
+Exits with code 3 if no leader with a majority responds.")]
 pub(crate) struct Status {
     #[command(flatten)]
     connection: Connection,
@@ -59,7 +59,8 @@ async fn take(client: &Client, deadline: Duration) -> Result<Picture, Failure> {
     let mut replicas = join_all(asked).await;
     if replicas.is_empty() {
         return Err(Failure::Unavailable(
-            "a replica answers, but it is part of no group yet; start the others of its --replicas"
+            "a replica responded, but it has not joined a cluster yet; start the other replicas in its \
+             --replicas list"
                 .to_owned(),
         ));
     }
@@ -95,12 +96,13 @@ mod tests {
         let cases = [
             (
                 "its own words",
-                "Status got no answer within 2s; now a:1 answers as node 1; b:2: connection refused; c:3: timed out",
+                "Status got no response within 2s; now a:1 responds as node 1; b:2: connection refused; \
+                 c:3: timed out",
                 "connection refused",
             ),
             (
                 "the first one",
-                "Status got no answer within 2s; now b:2: no route",
+                "Status got no response within 2s; now b:2: no route",
                 "no route",
             ),
             (
@@ -110,8 +112,8 @@ mod tests {
             ),
             (
                 "nothing known",
-                "Status got no answer",
-                "Status got no answer; nothing was executed",
+                "Status got no response",
+                "Status got no response; nothing was executed",
             ),
         ];
         let member = v1::MemberInfo {

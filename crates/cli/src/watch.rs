@@ -22,7 +22,7 @@ use lines::Teller;
 /// Messages that wait for the reader of the output; then the watch waits, and the replica with it.
 const QUEUE: usize = 16;
 
-/// See the module.
+/// Arguments of `quorate watch`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -30,23 +30,23 @@ Examples:
   quorate watch --with-state --output json | jq -c 'select(.type == \"event\")'
   quorate watch --from-revision 42 --limit 10
 
-Ends on Ctrl-C. The line `synced` says that what existed has been shown; from there on events are news.")]
+Press Ctrl-C to stop. The line `synced` marks the end of the initial state; later events are changes.")]
 pub(crate) struct Arguments {
     #[command(flatten)]
     connection: Connection,
-    /// Only changes of things of this kind; repeatable
+    /// Only changes to this kind of resource; repeatable
     #[arg(long = "kind", value_enum)]
     kinds: Vec<Kind>,
-    /// Begin with the changes of this revision, instead of those that come from now on
+    /// Start at this revision instead of the current one
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     from_revision: Option<u64>,
-    /// Show what there is first, then the changes
+    /// Print the current state first, then the changes
     #[arg(long, conflicts_with = "from_revision")]
     with_state: bool,
-    /// What to do when the changes that come next are no longer kept
+    /// What to do if the next revision has been compacted
     #[arg(long, value_enum, value_name = "WHAT", default_value_t)]
     on_compaction: Then,
-    /// End after this many events
+    /// Exit after this many events
     #[arg(long, value_name = "EVENTS", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
 }
@@ -59,9 +59,9 @@ enum Kind {
     Partition,
     Alias,
     Session,
-    /// A query node leads a shard
+    /// Which query node leads a shard
     ShardLeadership,
-    /// A collection is loaded
+    /// Which collections are loaded
     Load,
     Index,
 }
@@ -69,10 +69,10 @@ enum Kind {
 /// What to do after a compaction.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 enum Then {
-    /// End with exit code 1
+    /// Exit with code 1
     #[default]
     End,
-    /// Show what there is, and go on from there
+    /// Print the current state and continue from there
     Restart,
 }
 
@@ -147,7 +147,8 @@ async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<St
         }
         if let Some(floor) = compacted {
             return Forwarded::All(Err(Failure::Failed(format!(
-                "changes before revision {floor} are no longer kept; watch --with-state, or --on-compaction restart"
+                "changes before revision {floor} have been compacted; use --with-state or \
+                 --on-compaction restart"
             ))));
         }
         if teller.has_enough() {
@@ -172,7 +173,7 @@ fn writer() -> (mpsc::Sender<String>, thread::JoinHandle<Result<(), Failure>>) {
 fn join(written: thread::JoinHandle<Result<(), Failure>>) -> Result<Result<(), Failure>, Failure> {
     written
         .join()
-        .map_err(|_| Failure::Failed("the output's thread has died; report this".to_owned()))
+        .map_err(|_| Failure::Failed("the output thread panicked; please report this bug".to_owned()))
 }
 
 impl Arguments {

@@ -28,52 +28,53 @@ const SPEED_MAX: f64 = 1e6;
 /// Sessions that are being opened at once.
 const OPENED_AT_ONCE: usize = 64;
 
-/// See the module.
+/// Arguments of `quorate worker`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example: quorate worker --kind query --count 4 --seeds 10.0.0.1:2379 --speed 10")]
 pub(crate) struct Arguments {
     #[command(flatten)]
     connection: Connection,
-    /// What they do
+    /// Kind of worker
     #[arg(long, value_enum)]
     kind: Kind,
-    /// How many
+    /// Number of workers
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=100_000))]
     count: u32,
-    /// How many connections to each replica they share
+    /// Number of connections to each replica, shared by the workers
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=100_000))]
     connections: u32,
-    /// What their names begin with [default: the kind]; a worker of the same kind and name is replaced
+    /// Prefix of the worker names [default: the kind]; an existing worker with the same kind and name is
+    /// replaced
     #[arg(long, value_name = "PREFIX")]
     name: Option<String>,
-    /// The number in the first one's name
+    /// Number in the first worker's name
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=1_000_000))]
     first: u32,
-    /// The zone of all of them [default: spread over zone-1, zone-2, zone-3]
+    /// Zone of all workers [default: spread over zone-1, zone-2, zone-3]
     #[arg(long)]
     zone: Option<String>,
-    /// Their resource group
+    /// Resource group of the workers
     #[arg(long, value_name = "NAME", default_value = "")]
     resource_group: String,
-    /// How fast they work; 1 is like a small server, 0 never finishes
+    /// Speed factor; 1 simulates a small server, 0 never finishes any work
     #[arg(long, value_name = "TIMES", default_value_t = 1.0, value_parser = speed)]
     speed: f64,
-    /// What part of the work fails, 0 to 1
+    /// Fraction of assignments that fail, 0 to 1
     #[arg(long, value_name = "PART", default_value_t = 0.0, value_parser = part)]
     failure_rate: f64,
-    /// Memory of each, for segments
+    /// Memory available for segments on each worker
     #[arg(long, value_name = "MB", default_value_t = 16_384, value_parser = value_parser!(u64).range(1..=1 << 40))]
     memory_mb: u64,
-    /// Indexes that each index node builds at once
+    /// Number of indexes that each index node builds concurrently
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(1..=1_000))]
     slots: u64,
-    /// Time to live of their sessions, milliseconds
+    /// Session TTL, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     ttl_ms: u64,
-    /// How long they may take to be emptied at the end, milliseconds
+    /// Timeout for draining the workers at shutdown, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = value_parser!(u64).range(..=86_400_000))]
     drain_ms: u64,
-    /// Say how the workers stand, and nothing of their work
+    /// Print only worker state changes, not assignments
     #[arg(long)]
     quiet: bool,
 }
@@ -102,11 +103,11 @@ fn number(text: &str, max: f64) -> Option<f64> {
 }
 
 fn speed(text: &str) -> Result<f64, String> {
-    number(text, SPEED_MAX).ok_or_else(|| "give a number from 0 to 1000000".to_owned())
+    number(text, SPEED_MAX).ok_or_else(|| "expected a number from 0 to 1000000".to_owned())
 }
 
 fn part(text: &str) -> Result<f64, String> {
-    number(text, 1.0).ok_or_else(|| "give a number from 0 to 1".to_owned())
+    number(text, 1.0).ok_or_else(|| "expected a number from 0 to 1".to_owned())
 }
 
 /// Runs until a signal, or until all workers were fenced.
@@ -159,7 +160,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                     print(line)?;
                 }
                 return Err(Failure::Failed(
-                    "all workers were fenced: others have their work".to_owned(),
+                    "all workers were fenced: their sessions expired or were taken over".to_owned(),
                 ));
             },
             () = signals.next() => is_over = true,

@@ -23,7 +23,7 @@ pub(crate) use work::Work;
 /// Between two looks at a worker that is being emptied.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// Arguments of `quorate workers`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -34,38 +34,38 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show the workers, and how much each was given
+    /// List the workers and their assignment counts
     ///
-    /// One that is suspect lives, and the leader has no connection with it: it broke off, or has not come to a new leader yet. Unless it
-    /// comes back in time, it is gone.
+    /// A suspect worker has a live session but no connection to the leader: its connection broke, or it has
+    /// not reconnected since a leader change. Its session ends unless it reconnects in time.
     #[command(
         after_help = "Example: quorate workers list --output json | jq -r 'select(.state == \"draining\").name'"
     )]
     List,
-    /// Show what a worker was given, one channel, segment or index task a line
+    /// List a worker's assignments: channels, segments and index tasks
     Describe(Which),
-    /// Empty a worker before it is stopped: its work leaves first, and what is served stays served
+    /// Move all assignments off a worker before you stop it, without interrupting service
     #[command(
         after_help = "Example: quorate workers drain query-3 --wait --deadline-ms 600000 && kubectl delete pod query-3"
     )]
     Drain {
         #[command(flatten)]
         which: Which,
-        /// Wait until nothing is left, as long as --deadline-ms allows
+        /// Wait until the worker is drained, up to --deadline-ms
         #[arg(long)]
         wait: bool,
     },
-    /// Let a worker that was drained take work again
+    /// Let a drained worker receive assignments again
     Resume(Which),
 }
 
 /// Which worker is meant.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Which {
-    /// The worker's name
+    /// Worker name
     #[arg(value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     name: String,
-    /// Its kind, when workers of several kinds have that name
+    /// Worker kind, if workers of several kinds have this name
     #[arg(long, value_enum)]
     kind: Option<Kind>,
 }
@@ -152,7 +152,7 @@ async fn drain(
         .drain(v1::DrainRequest { worker })
         .await?
         .worker_id;
-    let mut how = "is being emptied";
+    let mut how = "is draining";
     if let Some(until) = until {
         while let Some(has) = has_work(client, worker_id).await? {
             if Instant::now() + LOOK_INTERVAL > until {
@@ -160,11 +160,11 @@ async fn drain(
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
-        how = "is empty";
+        how = "is drained";
     }
     let draining = true;
     output.result(&Changed { worker_id, draining }, || {
-        format!("{} {how} and gets nothing more\n", plain(&which.name))
+        format!("{} {how} and receives no new assignments\n", plain(&which.name))
     })
 }
 
@@ -203,8 +203,8 @@ fn not_empty(name: &str, has: &v1::DescribeWorkerResponse) -> String {
         all => format!(" and {} more", all - 1),
     };
     format!(
-        "{name} has {} of collection {}{others} when the deadline is over; it goes on being emptied: `quorate explain \
-         COLLECTION {}` says what that waits for",
+        "timed out: {name} still has {} of collection {}{others}; draining continues: `quorate explain \
+         COLLECTION {}` shows what it is waiting for",
         first.words(),
         first.collection_id,
         first.flag()
@@ -216,7 +216,7 @@ async fn resume(client: &Client, output: &Output, which: &Which) -> Result<(), F
     let resumed = client.workers().resume(v1::ResumeRequest { worker }).await?;
     let (worker_id, draining) = (resumed.worker_id, false);
     output.result(&Changed { worker_id, draining }, || {
-        format!("{} takes work again\n", plain(&which.name))
+        format!("{} receives assignments again\n", plain(&which.name))
     })
 }
 
@@ -405,13 +405,13 @@ mod tests {
         let cases = [
             (
                 has(v1::WorkKind::QueryChannel, 2),
-                "q1 has query_channel 0 of replica 31 of collection 7 and 51 more when the deadline is over; it goes on being \
-                 emptied: `quorate explain COLLECTION --shard 0` says what that waits for",
+                "timed out: q1 still has query_channel 0 of replica 31 of collection 7 and 51 more; \
+                 draining continues: `quorate explain COLLECTION --shard 0` shows what it is waiting for",
             ),
             (
                 has(v1::WorkKind::QuerySegment, 0),
-                "q1 has query_segment 12 of replica 31 of collection 7 when the deadline is over; it goes on being emptied: \
-                 `quorate explain COLLECTION --segment 12` says what that waits for",
+                "timed out: q1 still has query_segment 12 of replica 31 of collection 7; draining \
+                 continues: `quorate explain COLLECTION --segment 12` shows what it is waiting for",
             ),
         ];
         for (has, want) in cases {

@@ -17,7 +17,7 @@ use crate::workers::{Work, named};
 /// Characters in a line of reasons.
 const WIDTH: usize = 100;
 
-/// See the module.
+/// Arguments of `quorate explain`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,24 +31,25 @@ pub(crate) struct Explain {
     which: Which,
 }
 
-/// See the module.
+/// Arguments of `quorate move`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate move books --shard 0 --to data-2
   quorate move books --segment 1207 --replica 31 --to query-3
-  quorate move books --segment 1207 --index 446 --to index-2     # it begins anew there
+  quorate move books --segment 1207 --index 446 --to index-2     # the build restarts there
 
-The balancer leaves it there for an hour, or until that worker is emptied or gone. To keep it there longer: quorate balance pause")]
+The balancer does not move it for an hour, unless that worker is drained or lost.
+To keep it there longer: quorate balance pause")]
 pub(crate) struct Move {
     #[command(flatten)]
     connection: Connection,
     #[command(flatten)]
     which: Which,
-    /// The name of the worker that is to have it
+    /// Name of the target worker
     #[arg(long, value_name = "WORKER", value_parser = NonEmptyStringValueParser::new())]
     to: String,
-    /// Its kind, when workers of several kinds have that name
+    /// Kind of the target worker, if workers of several kinds have this name
     #[arg(long, value_enum)]
     kind: Option<Kind>,
 }
@@ -56,22 +57,22 @@ pub(crate) struct Move {
 /// Which works are meant: all channels of a collection, or those of a shard, or a segment with its copies and index tasks.
 #[derive(Debug, clap::Args)]
 struct Which {
-    /// The collection, or an alias of it
+    /// The collection, by name or alias
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     collection: String,
-    /// The database that it is in
+    /// Database name
     #[arg(long, value_name = "NAME", default_value = "default")]
     database: String,
-    /// A segment's id: the segment in each replica, and its index tasks
+    /// Segment id: selects the segment in each collection replica, and its index tasks
     #[arg(long, value_name = "ID", conflicts_with = "shard", value_parser = clap::value_parser!(u64).range(1..))]
     segment: Option<u64>,
-    /// A shard's number, from 0: the channels of it
+    /// Shard number, starting at 0: selects the shard's channels
     #[arg(long, value_name = "NUMBER")]
     shard: Option<u32>,
-    /// Only what this replica of the collection has
+    /// Only the assignments of this collection replica
     #[arg(long, value_name = "ID")]
     replica: Option<u64>,
-    /// Only the task of this index for the segment
+    /// Only the segment's build task for this index
     #[arg(long, value_name = "ID", requires = "segment", conflicts_with = "replica")]
     index: Option<u64>,
 }
@@ -160,15 +161,15 @@ fn others(which: &Which, answer: &v1::ExplainResponse) -> String {
     let command = |part: &str| explaining(&which.collection, &which.database, part);
     let line = match (&answer.first_waiting, answer.waiting) {
         (Some(first), 1) => format!(
-            "One segment or index task waits for a worker; why: {}",
+            "One segment or index task is waiting for a worker; for the reason, run: {}",
             command(&Work::of(first).flag())
         ),
         (Some(first), waiting) => format!(
-            "{waiting} segments and index tasks wait for a worker; why the first of them does: {}",
+            "{waiting} segments and index tasks are waiting for a worker; to explain the first, run: {}",
             command(&Work::of(first).flag())
         ),
         (None, _) => format!(
-            "No segment and no index task waits for a worker; to ask for one: {}",
+            "No segment or index task is waiting for a worker; to explain a segment, run: {}",
             command("--segment ID")
         ),
     };
@@ -262,18 +263,20 @@ mod tests {
             (
                 "default",
                 0,
-                "No segment and no index task waits for a worker; to ask for one: quorate explain books --segment ID",
+                "No segment or index task is waiting for a worker; to explain a segment, run: quorate \
+                 explain books --segment ID",
             ),
             (
                 "default",
                 1,
-                "One segment or index task waits for a worker; why: quorate explain books --segment 1207",
+                "One segment or index task is waiting for a worker; for the reason, run: quorate explain \
+                 books --segment 1207",
             ),
             (
                 "demo",
                 12,
-                "12 segments and index tasks wait for a worker; why the first of them does: quorate explain books --database \
-                 demo --segment 1207",
+                "12 segments and index tasks are waiting for a worker; to explain the first, run: \
+                 quorate explain books --database demo --segment 1207",
             ),
         ];
         for (database, waiting, want) in cases {

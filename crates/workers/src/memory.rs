@@ -51,7 +51,7 @@ impl Memory {
         let left = self.bytes_max - held.bytes;
         if bytes > left {
             return Err(format!(
-                "it takes {bytes} bytes, and {left} of {} are left",
+                "the segment needs {bytes} bytes, but only {left} of {} are free",
                 self.bytes_max
             ));
         }
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(memory.take(&segment(1, 6)), Ok(()));
         assert_eq!(memory.take(&segment(1, 7)), Ok(()), "it grew");
         let full = memory.take(&segment(2, 4)).expect_err("full");
-        assert_eq!(full, "it takes 4 bytes, and 3 of 10 are left");
+        assert_eq!(full, "the segment needs 4 bytes, but only 3 of 10 are free");
         memory.leave(&segment(1, 7));
         assert_eq!(memory.take(&segment(2, 4)), Ok(()));
         assert_eq!(

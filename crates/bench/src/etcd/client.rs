@@ -76,7 +76,7 @@ impl Client {
     async fn put(&self, request: PutRequest) -> Result<(), String> {
         let mut leaders = self.leaders.clone();
         let deadline = Instant::now() + PUT_PATIENCE;
-        let mut last = "nobody leads".to_owned();
+        let mut last = "no leader".to_owned();
         let acknowledged = async {
             let mut tried = 0;
             loop {

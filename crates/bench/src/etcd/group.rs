@@ -81,12 +81,12 @@ impl Group {
             .iter()
             .zip(statuses(&self.control, STATUS_PATIENCE).await)
         {
-            all.push(status.ok_or_else(|| format!("member {} gives no status", member.name()))?);
+            all.push(status.ok_or_else(|| format!("member {} did not return its status", member.name()))?);
         }
         let leader = all
             .iter()
             .position(super::wire::StatusResponse::says_it_leads)
-            .ok_or("no member leads")?;
+            .ok_or("no member is the leader")?;
         let (term, id, applied) = (
             all[leader].raft_term,
             all[leader].member_id(),

@@ -151,7 +151,7 @@ impl Member {
             .pid()
             .and_then(|pid| i32::try_from(pid).ok())
             .and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| BenchError::Etcd(format!("member {} does not run", self.name)))?;
+        let pid = pid.ok_or_else(|| BenchError::Etcd(format!("member {} is not running", self.name)))?;
         // Nobody waits for the child but `ended`, so the number is still its own.
         kill_process(pid, signal)
             .map_err(|errno| BenchError::io(format!("signal etcd member {}", self.name), errno.into()))
@@ -182,9 +182,9 @@ impl Member {
         match timeout(TERM_PATIENCE, child.wait()).await {
             Ok(ended) => ended
                 .map(drop)
-                .map_err(|cause| BenchError::io("wait for etcd's end", cause)),
+                .map_err(|cause| BenchError::io("wait for etcd to exit", cause)),
             // Dropping it kills it.
-            Err(_) => Err(BenchError::Etcd(format!("member {} does not end", self.name))),
+            Err(_) => Err(BenchError::Etcd(format!("member {} did not exit", self.name))),
         }
     }
 
@@ -207,7 +207,7 @@ fn free_ports(count: usize) -> Result<Vec<u16>, BenchError> {
         }
     }
     Err(BenchError::Etcd(format!(
-        "no {count} free ports were found on 127.0.0.1 between 10000 and 14999"
+        "cannot find {count} free ports on 127.0.0.1 between 10000 and 14999"
     )))
 }
 

@@ -129,7 +129,8 @@ async fn fill(
     let mut done = 0;
     for number in 0..count {
         let place = Arc::clone(&places).acquire_owned().await;
-        let place = place.map_err(|_| BenchError::Broken("the places for writes were closed".to_owned()))?;
+        let place = place
+            .map_err(|_| BenchError::Broken("the semaphore that limits writes was closed".to_owned()))?;
         let answer = writes.send(make(number)).await.map_err(BenchError::call(WHAT))?;
         answers.spawn(async move {
             let answered = answer.await.map(drop);

@@ -109,7 +109,7 @@ impl Group {
         let leader = statuses
             .iter()
             .position(|status| status.role() == v1::Role::Leader);
-        let leader = leader.ok_or("no replica says that it leads")?;
+        let leader = leader.ok_or("no replica reports that it is the leader")?;
         let term_of =
             |status: &v1::StatusResponse| status.topology.as_ref().map_or(0, |topology| topology.term);
         let (term, node) = (
@@ -184,14 +184,14 @@ impl Group {
             .ids()
             .allocate(1)
             .await
-            .map_err(BenchError::call("take an id"))?;
+            .map_err(BenchError::call("allocate an id"))?;
         Ok(ids.start)
     }
 
     async fn check_round(&self, records: &Records) -> Result<Tally, BenchError> {
         let round = self.round.lock().unwrap_or_else(PoisonError::into_inner).take();
         let round =
-            round.ok_or_else(|| BenchError::Broken("a round was checked that was not begun".to_owned()))?;
+            round.ok_or_else(|| BenchError::Broken("a round was checked before it started".to_owned()))?;
         let id_after = self.take_id().await?;
         let mut listed = Vec::new();
         for collection in round.ground.collections() {
@@ -257,10 +257,10 @@ impl Group {
         let ended = timeout(TERM_PATIENCE, process.exited()).await;
         match (ended, process.state()) {
             (Ok(()), State::Exited(how)) if how.ends_with(": 0") => Ok(()),
-            (Ok(()), state) => Err(unordered(process, &format!("ended as {state:?}"))),
+            (Ok(()), state) => Err(unordered(process, &format!("ended in state {state:?}"))),
             (Err(_), _) => Err(unordered(
                 process,
-                &format!("runs {} s later", TERM_PATIENCE.as_secs()),
+                &format!("was still running {} s later", TERM_PATIENCE.as_secs()),
             )),
         }
     }
@@ -271,7 +271,7 @@ fn unordered(process: &Process, what: &str) -> BenchError {
         system: NAME.to_owned(),
         after_s: TERM_PATIENCE.as_secs(),
         why: format!(
-            "replica {} was asked to end and {what}; its log is {}",
+            "replica {} was sent SIGTERM and {what}; its log is {}",
             process.name(),
             process.log_path().display()
         ),
@@ -286,7 +286,7 @@ pub(crate) async fn create_database(client: &Client, name: &str) -> Result<(), B
     let created = client.root().create_database(request).await;
     created
         .map(drop)
-        .map_err(BenchError::call("create a database for the bench"))
+        .map_err(BenchError::call("create a database for the benchmark"))
 }
 
 impl System for Group {

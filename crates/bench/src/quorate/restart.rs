@@ -45,7 +45,7 @@ async fn ready(group: &Group, member: usize, patience: Duration) -> Result<(), B
             Ok(Ok(first_line)) if is_ok(&first_line) => return Ok(()),
             Ok(Ok(first_line)) => first_line,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer".to_owned(),
+            Err(_) => "no response".to_owned(),
         };
         if begun.elapsed() > patience {
             return Err(BenchError::Unsettled {

@@ -153,7 +153,7 @@ async fn flush(client: &Client) -> Result<(), BenchError> {
             return Err(BenchError::Unsettled {
                 system: "the data nodes".to_owned(),
                 after_s: FLUSH_PATIENCE.as_secs(),
-                why: "not everything is flushed".to_owned(),
+                why: "some segments are not flushed".to_owned(),
             });
         }
         sleep(LOOK_EVERY).await;

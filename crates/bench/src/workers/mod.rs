@@ -83,8 +83,8 @@ pub async fn workers(options: &WorkerOptions, progress: &Progress) -> Result<Wor
     let load_before = surroundings::load();
     let group = Box::new(Group::start(&options.group(), place.path()).await?);
     let meter =
-        Meter::start(place.path()).map_err(|cause| BenchError::io("watch the machine's pauses", cause))?;
-    progress(format!("{} replicas run", options.replicas));
+        Meter::start(place.path()).map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
+    progress(format!("started {} replicas", options.replicas));
     let mut crowd = Crowd::new(options.program.clone(), &group.seeds());
     let empty = rounds(&group, &crowd, options.rounds, &meter, progress).await?;
 
@@ -93,7 +93,7 @@ pub async fn workers(options: &WorkerOptions, progress: &Progress) -> Result<Wor
     options.hire(&mut crowd)?;
     crowd.settled(options.workers, JOIN_PATIENCE).await?;
     let with_workers = memory(&group).await?;
-    progress(format!("{} workers are there", options.workers));
+    progress(format!("{} workers have joined", options.workers));
     let client = group.control();
     Box::pin(fill::fill(
         client,
@@ -107,10 +107,12 @@ pub async fn workers(options: &WorkerOptions, progress: &Progress) -> Result<Wor
     let (left, others) = served(client).await?;
     if left + others != options.segments {
         let served = left + others;
-        return Err(BenchError::Broken(format!("{served} segments are served")));
+        return Err(BenchError::Broken(format!(
+            "{served} segments are served, which is not the number created"
+        )));
     }
     let full = memory(&group).await?;
-    progress(format!("everything is indexed and served after {fill_s} s"));
+    progress(format!("all segments are indexed and served after {fill_s} s"));
 
     let idle = planning(&group, None).await?;
     let busy = planning(&group, Some(client)).await?;
@@ -122,7 +124,7 @@ pub async fn workers(options: &WorkerOptions, progress: &Progress) -> Result<Wor
         sleep(LOOK_EVERY).await;
     }
     let reassigned = killed.elapsed();
-    progress(format!("{left} segments have new owners after {reassigned:.1?}"));
+    progress(format!("{left} segments were reassigned after {reassigned:.1?}"));
     all_given_out(&group, options.segments).await?;
 
     crowd.give_way().await?;
@@ -168,10 +170,10 @@ async fn rounds(
             .collect();
         let stood_still = match round.paused_ns {
             0 => String::new(),
-            ns => format!("; the machine stood still for {:.1}", milliseconds(ns)),
+            ns => format!("; the host stalled for {:.1} ms", milliseconds(ns)),
         };
         progress(format!(
-            "death {number} of {rounds}: {gap:.1} ms ({}){stood_still}",
+            "kill {number} of {rounds}: {gap:.1} ms ({}){stood_still}",
             steps.join(", ")
         ));
         done.push(round);
@@ -296,37 +298,38 @@ impl WorkerOptions {
             ..
         } = *self;
         if ![3, 5].contains(&replicas) {
-            return refuse(format!("--replicas is {replicas}; a failover takes 3 or 5"));
+            return refuse(format!("--replicas is {replicas}; a failover needs 3 or 5"));
         }
         // Half of them: the rounds have some of their own.
         let most = COLLECTIONS_MAX as u64 / 2;
         if !(1..=most).contains(&collections) {
-            return refuse(format!("--collections is {collections}; take 1 to {most}"));
+            return refuse(format!("--collections is {collections}; use 1 to {most}"));
         }
         let most = collections * SEGMENTS_PER_COMMAND_MAX as u64;
         if !(collections..=most).contains(&segments) {
             return refuse(format!(
-                "--segments is {segments}; {collections} collections take {collections} to {most}"
+                "--segments is {segments}; with {collections} collections, use {collections} to {most}"
             ));
         }
         if !(2..=WORKERS_MAX).contains(&query_nodes) {
             return refuse(format!(
-                "--query-nodes is {query_nodes}; take 2 to {WORKERS_MAX}: one is killed"
+                "--query-nodes is {query_nodes}; use 2 to {WORKERS_MAX}, because one is killed"
             ));
         }
         if !(query_nodes + 2..=WORKERS_MAX).contains(&workers) {
             return refuse(format!(
-                "--workers is {workers}; take {} to {WORKERS_MAX}: data nodes and index nodes are among them",
+                "--workers is {workers}; use {} to {WORKERS_MAX}, to allow for a data node and an index \
+                 node",
                 query_nodes + 2
             ));
         }
         if self.rounds == 0 {
-            return refuse("--rounds is 0; take at least 1".to_owned());
+            return refuse("--rounds is 0; use at least 1".to_owned());
         }
         if open_files_max() < 2 * workers {
             return refuse(format!(
-                "--workers is {workers}, and a process of this user may open {} files: raise that limit (`ulimit -Hn`, \
-                 as root), or take fewer",
+                "--workers is {workers}, but this user's processes may open only {} files; raise that \
+                 limit (`ulimit -Hn`, as root) or use fewer workers",
                 open_files_max()
             ));
         }

@@ -56,9 +56,10 @@ impl WorkerReport {
         } = &self.options;
         let mut text = format!(
             "{segments:>12} segments of {collections} collections, indexed and served by {query_nodes} of {workers} workers after {} s\n\
-             {:>12} bytes of the leader's memory for each segment, and {} for each worker\n\
+             {:>12} bytes of leader memory per segment, and {} per worker\n\
              {:>12.1} % of a core for planning while nothing changes, {:.1} % with 100 changes a second\n\
-             {:>12.0} ms until the {} segments of a query node that is killed have new owners, {:.0} ms of it in case it comes back\n",
+             {:>12.0} ms to reassign the {} segments of a killed query node, \
+             including a grace period of {:.0} ms\n",
             self.fill_s,
             self.bytes_per_segment,
             self.bytes_per_worker,
@@ -75,8 +76,8 @@ impl WorkerReport {
                 .collect::<Vec<String>>()
         };
         if let (Some(empty), Some(filled)) = (&self.empty, &self.filled) {
-            let head = ["the leader is killed", "p50", "p90", "max"].map(str::to_owned);
-            let rows = [row("empty", empty), row("with all this", filled)];
+            let head = ["leader killed", "p50", "p90", "max"].map(str::to_owned);
+            let rows = [row("empty cluster", empty), row("full cluster", filled)];
             let _ = write!(
                 text,
                 "\ngap in ms, as the client saw it\n{}",
@@ -142,14 +143,14 @@ mod tests {
             at_unix_ms: 7,
         };
         let want = "        1000 segments of 10 collections, indexed and served by 4 of 12 workers after 9 s
-         599 bytes of the leader's memory for each segment, and 40000 for each worker
+         599 bytes of leader memory per segment, and 40000 per worker
          0.1 % of a core for planning while nothing changes, 4.0 % with 100 changes a second
-        1234 ms until the 50 segments of a query node that is killed have new owners, 1000 ms of it in case it comes back
+        1234 ms to reassign the 50 segments of a killed query node, including a grace period of 1000 ms
 
 gap in ms, as the client saw it
-the leader is killed  p50  p90  max
-empty                 6.0  6.0  6.0
-with all this         7.0  8.0  8.0
+leader killed  p50  p90  max
+empty cluster  6.0  6.0  6.0
+full cluster   7.0  8.0  8.0
 ";
         assert_eq!(report.table(), want);
         let line: Value = serde_json::from_str(&report.json_line()).expect("JSON");

@@ -54,7 +54,7 @@ impl Calm {
                 return Err(BenchError::Unsettled {
                     system: "the cluster with its workers".to_owned(),
                     after_s: patience.as_secs(),
-                    why: format!("{taken:.2} cores are busy, and {:.2} were at rest", self.0),
+                    why: format!("{taken:.2} cores are busy, compared with {:.2} when idle", self.0),
                 });
             }
         }
@@ -81,7 +81,7 @@ pub(super) async fn all_given_out(group: &Group, segments: u64) -> Result<(), Be
             return Err(BenchError::Unsettled {
                 system: "the workers".to_owned(),
                 after_s: patience.as_secs(),
-                why: format!("{free} works are free, and revision {revision} is new"),
+                why: format!("{free} assignments have no worker, and the latest revision is {revision}"),
             });
         }
         sleep(REST / 4).await;

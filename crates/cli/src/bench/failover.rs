@@ -9,47 +9,48 @@ use tracing_subscriber::EnvFilter;
 use super::{Record, measured, program, progress};
 use crate::exit::Failure;
 
-/// See the module.
+/// Arguments of `quorate bench failover`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// What is done to the leader: kill (SIGKILL), term (SIGTERM), stop (SIGSTOP), transfer, none (to compare
-    /// with); one or several, in turns
+    /// Faults to inject into the leader, comma-separated and run in rotation: kill (SIGKILL), term (SIGTERM),
+    /// stop (SIGSTOP), transfer, none (baseline)
     #[arg(long = "fault", value_name = "FAULT", value_delimiter = ',', default_value = "kill", value_parser = fault)]
     faults: Vec<Fault>,
 
-    /// Rounds of each fault
+    /// Number of rounds per fault
     #[arg(long, default_value_t = 20)]
     rounds: u32,
 
-    /// Replicas of the cluster: 3 or 5
+    /// Number of replicas: 3 or 5
     #[arg(long, default_value_t = 3)]
     replicas: usize,
 
-    /// The replicas' timeouts: lan, zone or region
+    /// Timing profile of the replicas: lan, zone or region
     #[arg(long)]
     profile: Option<String>,
 
-    /// Objects in the catalog before the first round: half of them collections, half their partitions
+    /// Number of catalog objects to create before the first round: half collections, half partitions
     #[arg(long, default_value_t = 0)]
     objects: u64,
 
-    /// Megabytes of rows in every replica's memory before the first round
+    /// Megabytes of data to load into each replica before the first round
     #[arg(long, value_name = "MB", default_value_t = 0)]
     ballast_mb: u64,
 
-    /// Also measure how long a replica takes from its start until it is ready
+    /// Also measure how long a restarted replica takes to become ready
     #[arg(long)]
     restart_time: bool,
 
-    /// An etcd binary: strike it in turns with the cluster, at its default timing and at heartbeat 10 ms, election 50 ms
+    /// Path of an etcd binary to compare with; etcd gets the same faults in alternating rounds, both with its
+    /// default timing and with heartbeat 10 ms, election 50 ms
     #[arg(long, value_name = "PATH")]
     compare_etcd: Option<PathBuf>,
 
-    /// New directory for data and logs, which are kept; by default a temporary one
+    /// New directory in which to keep data and logs [default: a temporary directory]
     #[arg(long)]
     dir: Option<PathBuf>,
 
-    /// Also write the client's own log to standard error, as far as this filter lets it
+    /// Write the client's log to standard error, using this log filter
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 
@@ -91,11 +92,11 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let report = measured(Box::pin(quorate_bench::failover(&options, &progress()))).await?;
     arguments.record.tell(report.table(), report.json_lines())?;
     if let Some(why) = &report.aborted {
-        return Err(Failure::Failed(format!("the bench ended before its time: {why}")));
+        return Err(Failure::Failed(format!("the benchmark ended early: {why}")));
     }
     if !report.is_clean() {
         return Err(Failure::Failed(
-            "calls failed, or writes were lost or doubled; see the table".to_owned(),
+            "requests failed, or writes were lost or duplicated; see the table".to_owned(),
         ));
     }
     Ok(())

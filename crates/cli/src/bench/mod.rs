@@ -25,7 +25,7 @@ const BUILT_FROM: &str = match option_env!("QUORATE_COMMIT") {
     None => "unknown",
 };
 
-/// See the module.
+/// Arguments of `quorate bench`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -34,37 +34,37 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Strike the leader of a local cluster again and again, and tell how long a client waited
+    /// Fail the leader of a local cluster repeatedly and measure how long a client waits
     Failover(failover::Arguments),
-    /// Take as many timestamps and ids as there are from a local cluster, and tell how long none comes when its leader is killed
+    /// Measure timestamp and id throughput on a local cluster, and the outage when the leader is killed
     Timestamps(timestamps::Arguments),
-    /// Open thousands of workers' sessions, and tell what they cost and how they come back when the leader is killed
+    /// Open thousands of worker sessions and measure their cost and their recovery after the leader is killed
     Sessions(sessions::Arguments),
-    /// Fill a local cluster with collections, segments and workers, and tell what that changes
+    /// Fill a local cluster with collections, segments and workers, and measure it at that scale
     Workers(workers::Arguments),
 }
 
-/// What becomes of the result.
+/// Options for printing and recording the result.
 #[derive(Debug, Args)]
 struct Record {
-    /// File to which the result is appended, as lines of JSON
+    /// Append the result to this file as JSON lines
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 
-    /// The commit to write into the record; by default what QUORATE_COMMIT said when this binary was built
+    /// Commit to record with the result [default: the value of QUORATE_COMMIT at build time]
     #[arg(long, value_name = "COMMIT", default_value = BUILT_FROM, hide_default_value = true)]
     commit: String,
 
-    /// How the result is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// For people
+    /// Human-readable table
     Table,
-    /// The lines that --json appends
+    /// JSON lines, the same as --json appends
     Json,
 }
 
@@ -97,8 +97,7 @@ impl Record {
         };
         let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
         let written = file.and_then(|mut file| file.write_all(lines.as_bytes()));
-        written
-            .map_err(|error| Failure::Usage(format!("--json {} cannot be written: {error}", path.display())))
+        written.map_err(|error| Failure::Usage(format!("cannot write --json {}: {error}", path.display())))
     }
 
     /// Hands the result out, as a table and as lines of JSON.
@@ -132,5 +131,5 @@ fn progress() -> Progress {
 
 fn program() -> Result<PathBuf, Failure> {
     let program = std::env::current_exe();
-    program.map_err(|error| Failure::Failed(format!("this program's own file is not found: {error}")))
+    program.map_err(|error| Failure::Failed(format!("cannot find the path of this executable: {error}")))
 }

@@ -8,30 +8,30 @@ use quorate_bench::SessionOptions;
 use super::{Record, measured, program, progress};
 use crate::exit::Failure;
 
-/// See the module.
+/// Arguments of `quorate bench sessions`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  quorate bench sessions                                           each of 10,000 workers has connections of its own
-  quorate bench sessions --sessions 100000 --connections 1000      a hundred share one")]
+  quorate bench sessions                                           one session per connection
+  quorate bench sessions --sessions 100000 --connections 1000      100 sessions per connection")]
 pub(super) struct Arguments {
-    /// Replicas of the cluster: 1, 3 or 5
+    /// Number of replicas: 1, 3 or 5
     #[arg(long, default_value_t = 3)]
     replicas: usize,
 
-    /// How many sessions
+    /// Number of sessions
     #[arg(long, default_value_t = 10_000)]
     sessions: usize,
 
-    /// How many connections to each replica they share [default: each has one of its own]
+    /// Number of connections to each replica, shared by the sessions [default: one per session]
     #[arg(long)]
     connections: Option<usize>,
 
-    /// Between two keep-alives of a session; it dies after three times as long
+    /// Keepalive interval; a session expires after three intervals
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     keep_alive_ms: u64,
 
-    /// How long the processor time is measured
+    /// How long to measure CPU time
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     seconds: u64,
 
@@ -54,7 +54,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     match report.lost {
         0 => Ok(()),
         lost => Err(Failure::Failed(format!(
-            "{lost} sessions were lost with the leader"
+            "{lost} sessions were lost in the failover"
         ))),
     }
 }

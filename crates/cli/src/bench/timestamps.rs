@@ -8,22 +8,22 @@ use quorate_bench::TimestampOptions;
 use super::{Record, measured, program, progress};
 use crate::exit::Failure;
 
-/// See the module.
+/// Arguments of `quorate bench timestamps`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Replicas of the cluster: 1, 3 or 5
+    /// Number of replicas: 1, 3 or 5
     #[arg(long, default_value_t = 3)]
     replicas: usize,
 
-    /// How long each rate is measured
+    /// How long to measure each rate
     #[arg(long, value_name = "SECONDS", default_value_t = 5)]
     seconds: u64,
 
-    /// Streams with one request under way on each
+    /// Number of streams, each with one request in flight
     #[arg(long, default_value_t = 64)]
     streams: usize,
 
-    /// How often the leader is killed
+    /// Number of times to kill the leader
     #[arg(long, default_value_t = 10)]
     deaths: u32,
 

@@ -6,30 +6,30 @@ use quorate_bench::WorkerOptions;
 use super::{Record, measured, program, progress};
 use crate::exit::Failure;
 
-/// See the module.
+/// Arguments of `quorate bench workers`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Replicas of the cluster: 3 or 5
+    /// Number of replicas: 3 or 5
     #[arg(long, default_value_t = 3)]
     replicas: usize,
 
-    /// How many collections
+    /// Number of collections
     #[arg(long, default_value_t = 10_000)]
     collections: u64,
 
-    /// How many flushed segments, in all collections together
+    /// Total number of flushed segments
     #[arg(long, default_value_t = 1_000_000)]
     segments: u64,
 
-    /// How many workers, of all kinds
+    /// Total number of workers
     #[arg(long, default_value_t = 1_000)]
     workers: usize,
 
-    /// How many of them are query nodes
+    /// How many of the workers are query nodes
     #[arg(long, default_value_t = 200)]
     query_nodes: usize,
 
-    /// How often the leader is killed while there is nothing, and again with everything
+    /// Number of times to kill the leader, first on the empty cluster and again on the full one
     #[arg(long, default_value_t = 5)]
     rounds: u32,
 
@@ -52,7 +52,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     arguments.record.tell(report.table(), report.json_line())?;
     if !report.is_clean() {
         return Err(Failure::Failed(
-            "calls failed, or writes were lost or doubled, while the leader was killed".to_owned(),
+            "requests failed, or writes were lost or duplicated, during a failover".to_owned(),
         ));
     }
     Ok(())

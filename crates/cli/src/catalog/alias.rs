@@ -7,24 +7,24 @@ use super::{Done, Dropped, InDatabase, sentence, view};
 use crate::exit::Failure;
 use crate::output::Output;
 
-/// See the module.
+/// Subcommands of `quorate catalog alias`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Create an alias of a collection
     #[command(after_help = "Example: quorate catalog alias create latest --collection books")]
     Create {
-        /// Its name
+        /// Alias name
         name: String,
-        /// The collection that it stands for
+        /// Collection that the alias points to
         #[arg(long, value_name = "NAME")]
         collection: String,
         #[command(flatten)]
         within: InDatabase,
     },
-    /// Drop an alias; its collection stays
+    /// Drop an alias; the collection is not affected
     #[command(after_help = "Example: quorate catalog alias drop latest")]
     Drop {
-        /// Its name
+        /// Alias name
         name: String,
         #[command(flatten)]
         within: InDatabase,
@@ -32,9 +32,9 @@ pub(super) enum Command {
     /// Point an alias at another collection
     #[command(after_help = "Example: quorate catalog alias alter latest --collection books2")]
     Alter {
-        /// Its name
+        /// Alias name
         name: String,
-        /// The collection that it stands for from now on
+        /// New collection for the alias to point to
         #[arg(long, value_name = "NAME")]
         collection: String,
         #[command(flatten)]
@@ -43,24 +43,24 @@ pub(super) enum Command {
     /// Show one alias
     #[command(after_help = "Example: quorate catalog alias describe latest")]
     Describe {
-        /// Its name
+        /// Alias name
         name: String,
         #[command(flatten)]
         within: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Say whether an alias exists: prints true or false
+    /// Check whether an alias exists; prints true or false
     #[command(after_help = "Example: quorate catalog alias has latest")]
     Has {
-        /// Its name
+        /// Alias name
         name: String,
         #[command(flatten)]
         within: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Show the aliases of a collection, or of a whole database
+    /// List the aliases of a collection or of a whole database
     #[command(after_help = "Example: quorate catalog alias list --collection books")]
     List {
         /// Only the aliases of this collection
@@ -82,7 +82,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             collection,
             within,
         } => {
-            let done = format!("stands for collection {collection}");
+            let done = format!("points to collection {collection}");
             let request = v1::CreateAliasRequest {
                 database: within.database,
                 collection,
@@ -107,7 +107,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             collection,
             within,
         } => {
-            let done = format!("stands for collection {collection} from now on");
+            let done = format!("now points to collection {collection}");
             let request = v1::AlterAliasRequest {
                 database: within.database,
                 collection,

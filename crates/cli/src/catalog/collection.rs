@@ -12,15 +12,15 @@ use super::{Done, Dropped, InDatabase, schema, sentence, view};
 use crate::exit::Failure;
 use crate::output::Output;
 
-/// See the module.
+/// Subcommands of `quorate catalog collection`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Create a collection
     Create(Create),
-    /// Drop a collection, by its name, not by an alias
+    /// Drop a collection (by name; an alias is not accepted)
     #[command(after_help = "Example: quorate catalog collection drop books")]
     Drop {
-        /// Its name
+        /// Collection name
         name: String,
         #[command(flatten)]
         within: InDatabase,
@@ -33,13 +33,13 @@ pub(super) enum Command {
     /// Rename a collection, or move it to another database
     #[command(after_help = "Example: quorate catalog collection rename books novels --to-database library")]
     Rename {
-        /// Its name
+        /// Collection name
         name: String,
-        /// Its new name
+        /// New collection name
         new_name: String,
         #[command(flatten)]
         within: InDatabase,
-        /// The database that it moves to
+        /// Database to move the collection to
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         to_database: String,
     },
@@ -48,10 +48,10 @@ pub(super) enum Command {
   quorate catalog collection describe books
   quorate catalog collection describe --id 446 --stale")]
     Describe {
-        /// Its name, or an alias of it
+        /// Collection name or alias
         #[arg(required_unless_present = "id", conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
         name: Option<String>,
-        /// Its id, in place of a name
+        /// Collection id, instead of a name
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
         id: Option<u64>,
         #[command(flatten)]
@@ -59,17 +59,17 @@ pub(super) enum Command {
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Say whether a collection exists: prints true or false
+    /// Check whether a collection exists; prints true or false
     #[command(after_help = "Example: quorate catalog collection has books")]
     Has {
-        /// Its name, or an alias of it
+        /// Collection name or alias
         name: String,
         #[command(flatten)]
         within: InDatabase,
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Show all collections of a database
+    /// List the collections of a database
     #[command(after_help = "Example: quorate catalog collection list --database library --output json")]
     List {
         #[command(flatten)]
@@ -81,10 +81,10 @@ pub(super) enum Command {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Options of a field:
+Field options:
   primary, auto_id, partition_key, nullable, dim=N (of a vector), max_length=N (of a varchar),
   max_capacity=N and element=TYPE (of an array), default=VALUE, description=TEXT, property.KEY=VALUE.
-  A value with a comma stands in double quotes.
+  Double-quote a value that contains a comma.
 
 Types:
   bool int8 int16 int32 int64 float double varchar array json
@@ -94,11 +94,11 @@ Examples:
   quorate catalog collection create books --field id:int64,primary,auto_id --field vec:float_vector,dim=128
   quorate catalog collection create books --schema books.json --shards 2")]
 pub(super) struct Create {
-    /// Its name
+    /// Collection name
     name: String,
     #[command(flatten)]
     within: InDatabase,
-    /// A field of its schema; repeatable
+    /// Schema field; repeatable
     #[arg(
         long = "field",
         value_name = "NAME:TYPE[,OPTION]...",
@@ -107,32 +107,32 @@ pub(super) struct Create {
         conflicts_with = "schema"
     )]
     fields: Vec<v1::Field>,
-    /// Rows may carry fields that the schema does not name
+    /// Allow rows to have fields that are not in the schema
     #[arg(long, conflicts_with = "schema")]
     dynamic_fields: bool,
-    /// A file with the schema, as `describe --output json` shows it under "schema"
+    /// JSON file with the schema, in the format of "schema" in `describe --output json`
     #[arg(long, value_name = "FILE")]
     schema: Option<PathBuf>,
-    /// What its owner says of it
+    /// Collection description
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     description: String,
-    /// Shards, 1 to 16; 0 leaves it to the cluster
+    /// Number of shards, 1 to 16; 0 uses the cluster's default
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     shards: u32,
-    /// Partitions of a collection with a partition key, 1 to 4096; 0 leaves it to the cluster
+    /// Number of partitions for a collection with a partition key, 1 to 4096; 0 uses the cluster's default
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     partitions: u32,
-    /// How fresh a search is unless it says otherwise
+    /// Default consistency level for searches
     #[arg(long, value_enum, value_name = "LEVEL", default_value_t)]
     consistency: Consistency,
-    /// A property that it begins with; repeatable
+    /// Initial property; repeatable
     #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property::parse)]
     properties: Vec<Property>,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Alter {
-    /// Its name, or an alias of it
+    /// Collection name or alias
     name: String,
     #[command(flatten)]
     within: InDatabase,
@@ -147,7 +147,7 @@ pub(super) struct Alter {
     /// A property to remove; repeatable
     #[arg(long, value_name = "KEY")]
     remove: Vec<String>,
-    /// What its owner says of it from now on
+    /// New description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
 }
@@ -197,7 +197,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 sentence(
                     "collection",
                     &name,
-                    &format!("is created with id {id} and {shards} shard{plural}"),
+                    &format!("was created with id {id} and {shards} shard{plural}"),
                 )
             })
         }
@@ -221,7 +221,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             root.alter_collection(request).await?;
-            output.result(&Done {}, || sentence("collection", &alter.name, "is altered"))
+            output.result(&Done {}, || sentence("collection", &alter.name, "was altered"))
         }
         Command::Rename {
             name,
@@ -229,7 +229,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             within,
             to_database,
         } => {
-            let mut done = format!("is now {new_name}");
+            let mut done = format!("was renamed to {new_name}");
             if !to_database.is_empty() {
                 done.push_str(&format!(" in database {to_database}"));
             }

@@ -9,28 +9,28 @@ use super::{Done, Dropped, sentence, view};
 use crate::exit::Failure;
 use crate::output::Output;
 
-/// See the module.
+/// Subcommands of `quorate catalog database`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Create a database
     #[command(after_help = "Example: quorate catalog database create library --property owner=me")]
     Create {
-        /// Its name
+        /// Database name
         name: String,
-        /// A property that it begins with; repeatable
+        /// Initial property; repeatable
         #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property::parse)]
         properties: Vec<Property>,
     },
-    /// Drop a database; refused while it has collections
+    /// Drop a database; fails if it still has collections
     #[command(after_help = "Example: quorate catalog database drop library")]
     Drop {
-        /// Its name
+        /// Database name
         name: String,
     },
     /// Set and remove properties of a database
     #[command(after_help = "Example: quorate catalog database alter library --set owner=you --remove note")]
     Alter {
-        /// Its name
+        /// Database name
         name: String,
         /// A property to set; repeatable
         #[arg(long, value_name = "KEY=VALUE", value_parser = property::parse, required_unless_present = "remove")]
@@ -42,20 +42,20 @@ pub(super) enum Command {
     /// Show one database
     #[command(after_help = "Example: quorate catalog database describe library")]
     Describe {
-        /// Its name
+        /// Database name
         name: String,
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Say whether a database exists: prints true or false
+    /// Check whether a database exists; prints true or false
     #[command(after_help = "Example: quorate catalog database has library")]
     Has {
-        /// Its name
+        /// Database name
         name: String,
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Show all databases
+    /// List all databases
     #[command(after_help = "Example: quorate catalog database list --output json")]
     List {
         #[command(flatten)]
@@ -81,7 +81,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             };
             let database_id = root.create_database(request).await?.database_id;
             output.result(&Created { database_id }, || {
-                sentence("database", &name, &format!("is created with id {database_id}"))
+                sentence("database", &name, &format!("was created with id {database_id}"))
             })
         }
         Command::Drop { name } => {
@@ -101,7 +101,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             root.alter_database(request).await?;
-            output.result(&Done {}, || sentence("database", &name, "is altered"))
+            output.result(&Done {}, || sentence("database", &name, "was altered"))
         }
         Command::Describe { name, freshness } => {
             let request = v1::DescribeDatabaseRequest { name };

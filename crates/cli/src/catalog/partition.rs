@@ -8,13 +8,13 @@ use super::{Dropped, InDatabase, sentence, view};
 use crate::exit::Failure;
 use crate::output::Output;
 
-/// See the module.
+/// Subcommands of `quorate catalog partition`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Create a partition of a collection without a partition key
+    /// Create a partition in a collection that has no partition key
     #[command(after_help = "Example: quorate catalog partition create y2026 --collection books")]
     Create {
-        /// Its name
+        /// Partition name
         name: String,
         #[command(flatten)]
         of: Of,
@@ -22,7 +22,7 @@ pub(super) enum Command {
     /// Drop a partition
     #[command(after_help = "Example: quorate catalog partition drop y2026 --collection books")]
     Drop {
-        /// Its name
+        /// Partition name
         name: String,
         #[command(flatten)]
         of: Of,
@@ -30,24 +30,24 @@ pub(super) enum Command {
     /// Show one partition
     #[command(after_help = "Example: quorate catalog partition describe y2026 --collection books")]
     Describe {
-        /// Its name
+        /// Partition name
         name: String,
         #[command(flatten)]
         of: Of,
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Say whether a partition exists: prints true or false
+    /// Check whether a partition exists; prints true or false
     #[command(after_help = "Example: quorate catalog partition has y2026 --collection books")]
     Has {
-        /// Its name
+        /// Partition name
         name: String,
         #[command(flatten)]
         of: Of,
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Show all partitions of a collection
+    /// List the partitions of a collection
     #[command(after_help = "Example: quorate catalog partition list --collection books")]
     List {
         #[command(flatten)]
@@ -85,7 +85,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             };
             let partition_id = root.create_partition(request).await?.partition_id;
             output.result(&Created { partition_id }, || {
-                sentence("partition", &name, &format!("is created with id {partition_id}"))
+                sentence("partition", &name, &format!("was created with id {partition_id}"))
             })
         }
         Command::Drop { name, of } => {

@@ -16,12 +16,12 @@ pub(crate) struct Property {
 /// Reads one property. The value may be empty, and may have further `=`.
 pub(crate) fn parse(text: &str) -> Result<Property, String> {
     match text.split_once('=') {
-        Some(("", _)) => Err("has no key before the =; write KEY=VALUE".to_owned()),
+        Some(("", _)) => Err("missing key before the =; write KEY=VALUE".to_owned()),
         Some((key, value)) => Ok(Property {
             key: key.to_owned(),
             value: value.to_owned(),
         }),
-        None => Err("has no value; write KEY=VALUE".to_owned()),
+        None => Err("missing value; write KEY=VALUE".to_owned()),
     }
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn collected(flag: &str, properties: Vec<Property>) -> Result<BTreeMa
     for Property { key, value } in properties {
         if map.contains_key(&key) {
             return Err(Failure::Usage(format!(
-                "{flag} {key}=... is given twice; leave one out"
+                "{flag} {key}=... is given twice; remove one"
             )));
         }
         map.insert(key, value);
@@ -58,9 +58,9 @@ mod tests {
             ("a=b", Ok(("a", "b"))),
             ("a=", Ok(("a", ""))),
             ("a=b=c", Ok(("a", "b=c"))),
-            ("", Err("has no value; write KEY=VALUE")),
-            ("a", Err("has no value; write KEY=VALUE")),
-            ("=b", Err("has no key before the =; write KEY=VALUE")),
+            ("", Err("missing value; write KEY=VALUE")),
+            ("a", Err("missing value; write KEY=VALUE")),
+            ("=b", Err("missing key before the =; write KEY=VALUE")),
         ];
         for (text, want) in cases {
             let want = want.map_err(str::to_owned).map(|(key, value)| Property {
@@ -79,7 +79,7 @@ mod tests {
         let error = collected("--set", all(&["a=1", "a=1"])).unwrap_err();
         assert_eq!(
             error,
-            Failure::Usage("--set a=... is given twice; leave one out".to_owned())
+            Failure::Usage("--set a=... is given twice; remove one".to_owned())
         );
     }
 }

@@ -18,7 +18,7 @@ use crate::output::{Output, note};
 /// Whether an older state will do.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct Freshness {
-    /// Ask any replica, also without a leader; the answer may be older than the latest write
+    /// Read from any replica, even if there is no leader; the result may miss recent writes
     #[arg(long)]
     stale: bool,
 }
@@ -120,11 +120,11 @@ impl Position {
     fn show(self, contact: Option<Contact>) -> Option<String> {
         contact?;
         let age = self.leader_contact_ms.map_or_else(
-            || "its replica does not say when it heard from the leader".to_owned(),
-            |ms| format!("its replica heard from the leader {} before", millis(ms)),
+            || "the replica did not report its last contact with the leader".to_owned(),
+            |ms| format!("the replica last heard from the leader {} ago", millis(ms)),
         );
         Some(format!(
-            "a stale answer: revision {}, log index {}; {age}",
+            "stale read: revision {}, log index {}; {age}",
             self.revision, self.applied_index
         ))
     }
@@ -181,7 +181,9 @@ where
             rows = page.rows.into();
             if page.next_token == token && !token.is_empty() {
                 return Err(Error::Protocol {
-                    message: format!("a listing does not get past its page {token:?}"),
+                    message: format!(
+                        "the listing does not advance: the server returned page token {token:?} again"
+                    ),
                     source: None,
                 });
             }
@@ -227,13 +229,15 @@ mod tests {
             (
                 Some(Contact(None)),
                 Some(
-                    "a stale answer: revision 7, log index 12; its replica does not say when it heard from the leader",
+                    "stale read: revision 7, log index 12; the replica did not report its last contact \
+                     with the leader",
                 ),
             ),
             (
                 Some(Contact(Some(Duration::from_millis(20)))),
                 Some(
-                    "a stale answer: revision 7, log index 12; its replica heard from the leader 20 ms before",
+                    "stale read: revision 7, log index 12; the replica last heard from the leader 20 ms \
+                     ago",
                 ),
             ),
         ];

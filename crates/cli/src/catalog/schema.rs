@@ -158,12 +158,13 @@ pub(super) fn read(path: &Path) -> Result<v1::Schema, Failure> {
 fn parse(json: &[u8]) -> Result<v1::Schema, String> {
     if json.len() > REQUEST_BYTES_MAX {
         return Err(format!(
-            "has more than {REQUEST_BYTES_MAX} bytes, the most that a request may have"
+            "is larger than the request limit of {REQUEST_BYTES_MAX} bytes"
         ));
     }
     let schema: Schema = serde_json::from_slice(json).map_err(|error| {
         format!(
-            "is not a schema: {error}; `quorate catalog collection describe NAME --output json` shows one"
+            "is not a schema: {error}; see `quorate catalog collection describe NAME --output json` for \
+             an example"
         )
     })?;
     schema.to_message()
@@ -174,8 +175,9 @@ fn data_type(word: &str) -> Result<v1::DataType, String> {
     let name = format!("DATA_TYPE_{}", word.to_ascii_uppercase());
     match v1::DataType::from_str_name(&name) {
         None | Some(v1::DataType::Unspecified) => Err(format!(
-            "{word:?} is no type; known are bool, int8, int16, int32, int64, float, double, varchar, array, json, \
-             binary_vector, float_vector, float16_vector, bfloat16_vector, sparse_float_vector, int8_vector"
+            "{word:?} is not a type; use one of bool, int8, int16, int32, int64, float, double, varchar, \
+             array, json, binary_vector, float_vector, float16_vector, bfloat16_vector, \
+             sparse_float_vector, int8_vector"
         )),
         Some(known) => Ok(known),
     }
@@ -245,12 +247,12 @@ mod tests {
             (
                 "an unknown type",
                 r#"{"fields":[{"name":"a","data_type":"int"}]}"#,
-                "fields[0] (\"a\"): \"int\" is no type; known are bool",
+                "fields[0] (\"a\"): \"int\" is not a type; use one of bool",
             ),
             (
                 "no type at all",
                 r#"{"fields":[{"name":"a","data_type":"unspecified"}]}"#,
-                "fields[0] (\"a\"): \"unspecified\" is no type",
+                "fields[0] (\"a\"): \"unspecified\" is not a type",
             ),
             (
                 "too large a number",
@@ -260,9 +262,13 @@ mod tests {
             (
                 "a default of another type",
                 r#"{"fields":[{"name":"a","data_type":"int8","default_value":"x"}]}"#,
-                "fields[0] (\"a\"): the default \"x\" is no whole number",
+                "fields[0] (\"a\"): the default \"x\" is not a 64-bit integer",
             ),
-            ("too much", &huge, "has more than 1638400 bytes"),
+            (
+                "too much",
+                &huge,
+                "is larger than the request limit of 1638400 bytes",
+            ),
             ("too deep", &deep, "is not a schema: "),
         ];
         for (name, json, want) in cases {

@@ -43,13 +43,16 @@ impl Hands {
                 }
                 state.apply(at, Event::Deed { replica: place, deed });
                 if deed == Deed::Terminate && process.state() == ProcessState::Paused {
-                    let text = format!("replica {} is paused; it ends when it is resumed", process.name());
+                    let text = format!(
+                        "replica {} is paused; it will exit when it is resumed",
+                        process.name()
+                    );
                     state.apply(at, Event::Said(Tone::Warn, text));
                 }
             }
             Err(LocalError::Running(_)) if deed == Deed::Start && self.ending.contains(&place) => {
                 self.waiting.insert(place);
-                let text = format!("replica {} is started when it has ended", process.name());
+                let text = format!("replica {} will be started after it has exited", process.name());
                 state.apply(at, Event::Said(Tone::Dim, text));
             }
             Err(error) => state.apply(at, Event::Said(Tone::Bad, chain(&error))),

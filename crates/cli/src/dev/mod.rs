@@ -37,7 +37,6 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         .worker_threads(THREADS)
         .enable_all()
         .build();
-    let runtime =
-        runtime.map_err(|error| Failure::Failed(format!("the runtime cannot be started: {error}")))?;
+    let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
     runtime.block_on(run::run(arguments))
 }

@@ -70,7 +70,7 @@ impl Output {
     pub(super) fn text(&mut self, line: &str) {
         let line = match self.lost {
             0 => format!("{line}\n"),
-            lost => format!("({lost} lines were lost: nobody read them)\n{line}\n"),
+            lost => format!("({lost} lines were dropped because the output was not being read)\n{line}\n"),
         };
         match self.sender.try_send(line.into_bytes()) {
             Ok(()) => self.lost = 0,

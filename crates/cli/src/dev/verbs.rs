@@ -59,10 +59,13 @@ pub(super) fn line(text: &str) -> Result<Option<Verb>, String> {
         ["status"] => Ok(Some(Verb::Status)),
         ["help"] => Ok(Some(Verb::Help)),
         ["quit" | "exit"] => Ok(Some(Verb::Quit)),
-        [verb @ ("kill" | "pause" | "resume" | "stop" | "start")] => {
-            Err(format!("{verb} whom? for example: {verb} a, or: {verb} leader"))
-        }
-        _ => Err(format!("{:?} is no command; there are: {HELP}", shown(text))),
+        [verb @ ("kill" | "pause" | "resume" | "stop" | "start")] => Err(format!(
+            "{verb} needs a target, for example: {verb} a, or: {verb} leader"
+        )),
+        _ => Err(format!(
+            "unknown command {:?}; the commands are: {HELP}",
+            shown(text)
+        )),
     }
 }
 
@@ -134,11 +137,14 @@ mod tests {
     fn wrong_lines_say_what_is_right() {
         let long = "x".repeat(5_000);
         let cases = [
-            ("kill", "kill whom?"),
-            ("kill a b", "is no command; there are: kill|"),
-            ("explode", "\"explode\" is no command"),
-            ("\u{1b}[2J", "\"?[2J\" is no command"),
-            (&long, "x\" is no command"),
+            ("kill", "kill needs a target"),
+            (
+                "kill a b",
+                "unknown command \"kill a b\"; the commands are: kill|",
+            ),
+            ("explode", "unknown command \"explode\""),
+            ("\u{1b}[2J", "unknown command \"?[2J\""),
+            (&long, "x\"; the commands are"),
         ];
         for (text, want) in cases {
             let error = line(text).expect_err(want);

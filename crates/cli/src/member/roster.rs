@@ -115,7 +115,7 @@ impl Roster {
                     .map(|member| format!("{} ({})", member.name, member.node_id))
                     .collect();
                 Err(Failure::Usage(format!(
-                    "{text}: no member has this name or node id; there are {}",
+                    "{text}: no member has this name or node id; the members are {}",
                     known.join(", ")
                 )))
             }
@@ -136,8 +136,8 @@ impl Roster {
                 [member] if member.voter => continue,
                 [member] if !member.connected => format!("{name} is not connected to the leader"),
                 [member] => match member.behind {
-                    None => format!("{name} has not received anything yet"),
-                    Some(behind) if behind > LAG_ENTRIES_MAX => format!("{name} lacks {behind} entries"),
+                    None => format!("{name} has not received any log entries yet"),
+                    Some(behind) if behind > LAG_ENTRIES_MAX => format!("{name} is {behind} entries behind"),
                     Some(_) => continue,
                 },
                 [..] => return Err(ambiguous(name, &self.find(name))),
@@ -151,7 +151,7 @@ impl Roster {
 fn ambiguous(text: &str, members: &[&Member]) -> Failure {
     let ids: Vec<String> = members.iter().map(|member| member.node_id.to_string()).collect();
     Failure::Usage(format!(
-        "{text}: several members have this name, nodes {}; name one by its node id",
+        "{text}: several members have this name (nodes {}); use the node id",
         ids.join(" and ")
     ))
 }
@@ -232,10 +232,10 @@ mod tests {
             ("a", Ok(1)),
             ("40", Ok(40)),
             ("7", Ok(44)),
-            ("c", Err("several members have this name, nodes 3 and 40")),
+            ("c", Err("several members have this name (nodes 3 and 40)")),
             (
                 "x",
-                Err("no member has this name or node id; there are a (1), b (2)"),
+                Err("no member has this name or node id; the members are a (1), b (2)"),
             ),
             ("99", Err("no member has this name")),
             ("-1", Err("no member has this name")),
@@ -256,8 +256,8 @@ mod tests {
             (&["40", "b"][..], None),
             (&["7"], None),
             (&["40", "x"], Some("x has not joined yet")),
-            (&["d"], Some("d lacks 1001 entries")),
-            (&["e"], Some("e has not received anything yet")),
+            (&["d"], Some("d is 1001 entries behind")),
+            (&["e"], Some("e has not received any log entries yet")),
             (&["f"], Some("f is not connected to the leader")),
         ];
         for (names, want) in cases {

@@ -136,7 +136,7 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
     ];
     if segment.rows_max > 0 {
         let promised = format!("{} of {}", segment.rows_assigned, segment.rows_max);
-        facts.push(("promised rows", promised));
+        facts.push(("assigned rows", promised));
     }
     if !segment.compacted_from.is_empty() {
         let from: Vec<_> = segment.compacted_from.iter().map(u64::to_string).collect();

@@ -163,11 +163,11 @@ impl Picture {
         let works = |voter: &&Replica| voter.status().is_some_and(|status| !stopped(status));
         let working = self.voters().filter(works).count();
         let (voters, needed) = (self.voters().count(), self.majority());
-        let count = format!("{working} of {voters} voters answer");
+        let count = format!("{working} of {voters} voters are responding");
         if let Some(leading) = self.leading() {
             return format!(
-                "no leader with a majority: {} leads, but {} of {voters} voters are with it, and {needed} are needed; \
-                 start the others",
+                "no leader with a majority: {} is the leader, but it has only {} of {voters} voters and \
+                 needs {needed}; start the others",
                 leading.name(),
                 self.followers_of(leading)
             );
@@ -177,10 +177,11 @@ impl Picture {
                 format!("no leader: {count}, and {needed} are needed to elect one; start the others")
             }
             Some(hint) => format!(
-                "no leader answers: {count}, and name {}, which does not say that it leads; look again in a moment",
+                "no leader is responding: {count} and report {} as the leader, but it does not confirm \
+                 that; try again shortly",
                 self.name_of(hint.node_id)
             ),
-            None => format!("no leader: {count}, and an election is under way; look again in a moment"),
+            None => format!("no leader: {count}, and an election is in progress; try again shortly"),
         }
     }
 
@@ -406,7 +407,7 @@ mod tests {
         let cases = [
             (
                 picture(vec![replica(1, Role::Follower, 9, 1), stopped, silent(3, "")]),
-                "no leader: 1 of 3 voters answer, and 2 are needed to elect one; start the others",
+                "no leader: 1 of 3 voters are responding, and 2 are needed to elect one; start the others",
             ),
             (
                 picture(vec![
@@ -414,16 +415,18 @@ mod tests {
                     silent(2, ""),
                     replica(3, Role::Follower, 9, 1),
                 ]),
-                "no leader answers: 2 of 3 voters answer, and name b, which does not say that it leads; look again in \
-                 a moment",
+                "no leader is responding: 2 of 3 voters are responding and report b as the leader, but \
+                 it does not confirm that; try again shortly",
             ),
             (
                 picture(vec![silent(1, ""), alone, silent(3, "")]),
-                "no leader with a majority: b leads, but 1 of 3 voters are with it, and 2 are needed; start the others",
+                "no leader with a majority: b is the leader, but it has only 1 of 3 voters and needs 2; \
+                 start the others",
             ),
             (
                 picture(vec![looking]),
-                "no leader: 1 of 1 voters answer, and an election is under way; look again in a moment",
+                "no leader: 1 of 1 voters are responding, and an election is in progress; try again \
+                 shortly",
             ),
         ];
         for (picture, want) in cases {

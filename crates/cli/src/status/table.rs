@@ -69,7 +69,7 @@ fn leader(picture: &Picture) -> String {
     }
     match picture.believed() {
         Some(hint) => format!(
-            "none answers; last known is {}, term {}",
+            "not responding; last known leader is {}, term {}",
             picture.name_of(hint.node_id),
             hint.term
         ),
@@ -83,7 +83,8 @@ fn digests(digests: &Digests) -> String {
             format!("equal at log index {index} on {}", replicas.join(", "))
         }
         Digests::Different { index, replicas } => format!(
-            "DIFFERENT at log index {index} among {}: one of them has a wrong state; stop it and report it",
+            "DIFFERENT at log index {index} among {}: one replica's state has diverged; stop it and \
+             report a bug",
             replicas.join(", ")
         ),
         Digests::Unknown => "not comparable now: no two replicas show the same log index".to_owned(),
@@ -186,7 +187,7 @@ fn troubles(picture: &Picture) -> String {
         match &replica.answer {
             Err(why) => {
                 let address = &replica.member.client_address;
-                lines += &labelled("silent", &format!("{name} at {address}: {why}"));
+                lines += &labelled("error", &format!("{name} at {address}: {why}"));
             }
             Ok(status) => {
                 if !status.fault.is_empty() {
@@ -253,7 +254,7 @@ b              21            3         5     120 us     1.1 ms  2 min
 warning  a: the disk takes 40 ms for half of its flushes, and an election can
          take ten times as long as it should; use another disk
 warning  a: node 3\\n\\u{1b}[2J cannot be reached
-silent   c at 10.0.0.3:2379: connection refused
+error    c at 10.0.0.3:2379: connection refused
 ";
         assert_eq!(show(&picture, NOW_MS), want);
     }
@@ -270,7 +271,7 @@ silent   c at 10.0.0.3:2379: connection refused
         };
         let want = "\
 cluster  abababababababababababababababab, 2 replicas
-leader   none answers; last known is b, term 7
+leader   not responding; last known leader is b, term 7
 digests  not comparable now: no two replicas show the same log index
 
 REPLICA  ROLE         TERM  LAST  COMMITTED  APPLIED  SNAPSHOT
@@ -281,7 +282,7 @@ REPLICA  REVISION  COLLECTIONS  SESSIONS  FLUSH P50  FLUSH P99     UP
 a              21            3         5     120 us     1.1 ms  2 min
 
 fault    a: the log cannot be written: no space left on device
-silent   b at 10.0.0.2:2379: timed out
+error    b at 10.0.0.2:2379: timed out
 ";
         assert_eq!(show(&picture, NOW_MS), want);
         let nothing = show(

@@ -104,7 +104,7 @@ impl Teller {
             WatchItem::Reset => {
                 self.is_state = true;
                 self.sign(&Line::Reset {}, || {
-                    format!("{:>8}  reset: the present state follows\n", "-")
+                    format!("{:>8}  reset: the current state follows\n", "-")
                 })
             }
             WatchItem::Compacted { floor } => {
@@ -270,7 +270,7 @@ mod tests {
                 events(vec![event(Some(alias("b")), Some(alias("b")))]),
                 "       7  altered   alias       b (of collection 446 in database 1)\n",
             ),
-            (WatchItem::Reset, "       -  reset: the present state follows\n"),
+            (WatchItem::Reset, "       -  reset: the current state follows\n"),
             (
                 events(vec![v1::Event {
                     kind: 99,

@@ -112,7 +112,7 @@ impl Line {
             text = format!("{text}, epoch {epoch}");
         }
         if let Some(left) = self.left.filter(|left| *left > 0) {
-            text = format!("{text} with {left} works that nobody else had yet");
+            text = format!("{text} with {left} assignments not yet handed over");
         }
         if let Some(binlog) = &self.binlog {
             text = format!(
@@ -177,7 +177,7 @@ mod tests {
         let ended = Line::of(&name, "ended").leaving(3);
         assert_eq!(
             ended.text(),
-            "data-1 ended with 3 works that nobody else had yet\n"
+            "data-1 ended with 3 assignments not yet handed over\n"
         );
     }
 }

@@ -161,13 +161,13 @@ fn what_cannot_be_measured_is_refused_in_one_line() {
     std::fs::write(directory.path().join("something"), "").expect("a file");
     let nowhere = directory.path().join("no/such/file").display().to_string();
     let cases: &[(&[&str], &str)] = &[
-        (&["--fault", "crash"], "\"crash\" is no fault"),
-        (&["--replicas", "4"], "a failover takes 3 or 5"),
+        (&["--fault", "crash"], "\"crash\" is not a fault"),
+        (&["--replicas", "4"], "a failover needs 3 or 5"),
         (&["--rounds", "0"], "--rounds is 0"),
-        (&["--objects", "1000000"], "the catalog has room for"),
-        (&["--compare-etcd", &nowhere], "is no file"),
+        (&["--objects", "1000000"], "--objects is 1000000; use at most "),
+        (&["--compare-etcd", &nowhere], "is not a file"),
         (&["--dir", &full], "is not empty"),
-        (&["--json", &nowhere], "cannot be written"),
+        (&["--json", &nowhere], "cannot write --json"),
     ];
     for (arguments, want) in cases {
         let output = bench(arguments);

@@ -41,7 +41,7 @@ async fn the_life_of_a_collection() {
     ]);
     let created = house.works(&create);
     assert!(
-        created.starts_with("collection books is created with id "),
+        created.starts_with("collection books was created with id "),
         "{created}"
     );
     assert!(created.ends_with(" and 2 shards\n"), "{created}");
@@ -102,7 +102,7 @@ async fn the_life_of_a_collection() {
     assert_eq!(house.works(&collection(&["has", "books"])), "true\n");
     assert_eq!(
         house.works(&collection(&["rename", "books", "novels"])),
-        "collection books is now novels\n"
+        "collection books was renamed to novels\n"
     );
     assert_eq!(house.works(&collection(&["has", "books"])), "false\n");
     assert_eq!(house.json(&collection(&["has", "novels"]))["exists"], true);
@@ -114,11 +114,11 @@ async fn the_life_of_a_collection() {
 
     assert_eq!(
         house.works(&collection(&["drop", "novels"])),
-        "collection novels is dropped\n"
+        "collection novels was dropped\n"
     );
     assert_eq!(
         house.works(&collection(&["drop", "novels"])),
-        "collection novels was not there\n"
+        "collection novels does not exist\n"
     );
     assert_eq!(
         house.json(&collection(&["drop", "copies"])),
@@ -141,7 +141,7 @@ async fn databases_partitions_and_aliases() {
         "owner=me",
     ]);
     assert!(
-        created.starts_with("database library is created with id "),
+        created.starts_with("database library was created with id "),
         "{created}"
     );
     house.works(&[
@@ -206,7 +206,7 @@ async fn databases_partitions_and_aliases() {
     assert_eq!(names, ["_default", "y2026"]);
     assert_eq!(
         house.works(&partition(&["drop", "y2026"])),
-        "partition y2026 is dropped\n"
+        "partition y2026 was dropped\n"
     );
     let fixed = house.refused(&partition(&["drop", "_default"]));
     assert!(fixed.contains("REASON_PARTITION_FIXED"), "{fixed}");
@@ -231,16 +231,16 @@ async fn databases_partitions_and_aliases() {
     );
     assert_eq!(
         house.works(&alias(&["drop", "latest"])),
-        "alias latest is dropped\n"
+        "alias latest was dropped\n"
     );
     assert_eq!(
         house.works(&alias(&["drop", "latest"])),
-        "alias latest was not there\n"
+        "alias latest does not exist\n"
     );
 
     house.works(&collection(&["drop", "books", "--database", "library"]));
     assert_eq!(
         house.works(&["catalog", "database", "drop", "library"]),
-        "database library is dropped\n"
+        "database library was dropped\n"
     );
 }

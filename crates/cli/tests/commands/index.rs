@@ -24,7 +24,7 @@ async fn the_life_of_an_index() {
     let create = index(&["create", "--field", "vec", "--type", "HNSW", "--param", "M=16"]);
     let created = house.works(&create);
     assert!(
-        created.starts_with("the index of field vec is created with id "),
+        created.starts_with("the index on field vec was created with id "),
         "{created}"
     );
     assert_eq!(house.works(&create), created, "again");
@@ -33,7 +33,7 @@ async fn the_life_of_an_index() {
     assert_eq!(described["metric_type"], "COSINE");
     assert_eq!(described["params"], json!({"M": "16"}));
     let altered = house.works(&index(&["alter", "vec", "--set", "mmap.enabled=true"]));
-    assert_eq!(altered, "index vec is altered\n");
+    assert_eq!(altered, "index vec was altered\n");
     let listed = house.json(&index(&["list"]));
     assert_eq!((&listed["name"], &listed["version"]), (&json!("vec"), &json!(2)));
     let progress = house.json(&index(&["progress"]));
@@ -69,6 +69,9 @@ async fn the_life_of_an_index() {
         let refused = house.refused(&arguments);
         assert!(refused.contains(want), "{arguments:?}: {refused}");
     }
-    assert_eq!(house.works(&index(&["drop", "vec"])), "index vec is dropped\n");
-    assert_eq!(house.works(&index(&["drop", "vec"])), "index vec was not there\n");
+    assert_eq!(house.works(&index(&["drop", "vec"])), "index vec was dropped\n");
+    assert_eq!(
+        house.works(&index(&["drop", "vec"])),
+        "index vec does not exist\n"
+    );
 }

@@ -31,7 +31,7 @@ async fn leadership_is_shown_and_handed_over() {
     said.assert_failed(2, &arguments);
     assert!(
         said.err
-            .contains("no replica has this name or node id; there are a (1), b (2), c (3)"),
+            .contains("no replica has this name or node id; the replicas are a (1), b (2), c (3)"),
         "{}",
         said.err
     );

@@ -61,7 +61,7 @@ async fn listings_of_many_pages() {
         let said = house.say(&list);
         assert_eq!(said.code, Some(0), "{said:?}");
         assert_eq!(
-            said.err.contains("a stale answer: revision "),
+            said.err.contains("stale read: revision "),
             !stale.is_empty(),
             "{}",
             said.err

@@ -75,7 +75,7 @@ async fn collections_are_loaded_in_groups_and_released() {
     );
     let waited = house.say(&["load", "books", "--wait", "--deadline-ms", "900"]);
     assert_eq!(waited.code, Some(1), "{waited:?}");
-    assert!(waited.err.contains("0 % of it is served"), "{waited:?}");
+    assert!(waited.err.contains("0 % loaded; loading continues"), "{waited:?}");
     let listed = lines(&house.works(&["loaded", "list", "--output", "json"]));
     assert_eq!(
         (listed.len(), &listed[0]["name"], &listed[0]["partly"]),
@@ -121,7 +121,7 @@ async fn collections_are_loaded_in_groups_and_released() {
     assert!(
         house
             .works(&["balance", "pause"])
-            .starts_with("the balance is paused since 20")
+            .starts_with("balancing is paused (since 20")
     );
     assert_eq!(house.json(&["balance", "resume"])["paused"], false);
     session.close().await.unwrap();

@@ -23,7 +23,7 @@ async fn segments_and_channels() {
     let json = |arguments: &[String]| house.json(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
     assert_eq!(works(&of("segment list --output json")), "");
     let flushed = works(&of("segment flush --wait"));
-    assert_eq!(flushed, "everything is in files\n");
+    assert_eq!(flushed, "the flush is complete\n");
 
     let client = house.cluster.client().unwrap();
     let (root, data) = (client.root(), client.data());
@@ -57,21 +57,22 @@ async fn segments_and_channels() {
         (&described["state"], &described["binlogs"]),
         (&json!("growing"), &json!([]))
     );
-    assert_eq!(works(&of("segment flush")), "the flush is under way\n");
+    assert_eq!(works(&of("segment flush")), "the flush is in progress\n");
     // There is no data node.
     let waited = of("segment flush --wait --deadline-ms 900");
     let waited = house.refused(&waited.iter().map(String::as_str).collect::<Vec<_>>());
     let why = format!("quorate explain books --segment {id}");
     assert!(
-        waited.contains(&format!("segment {id} is not in files")) && waited.contains(&why),
+        waited.contains(&format!("segment {id} is not flushed yet")) && waited.contains(&why),
         "{waited}"
     );
     let explained = house.works(&why.split(' ').skip(1).collect::<Vec<_>>());
     assert_eq!(
         explained.split_whitespace().collect::<Vec<_>>().join(" "),
         format!(
-            "query_segment {id} It is sealed and waits for whoever gets the data channel of shard 0 to flush it. Nobody \
-             serves it, because its collection is not loaded; `quorate load` changes that."
+            "query_segment {id} The segment is sealed and is waiting for the next data node assigned to \
+             shard 0 to flush it. It is not served because its collection is not loaded; run `quorate \
+             load` to load it."
         )
     );
     let table = works(&of("segment list"));
@@ -145,7 +146,7 @@ async fn a_flush_ends_when_the_data_node_has_written() {
     });
     let segment_id = assigned.await.unwrap().assigned[0].segment_id;
     let flush = ["segment", "flush", "--collection", "books"];
-    assert_eq!(house.works(&flush), "the flush is under way\n");
+    assert_eq!(house.works(&flush), "the flush is in progress\n");
 
     let mut log = v1::Binlog {
         id: 1 << 40,
@@ -181,7 +182,7 @@ async fn a_flush_ends_when_the_data_node_has_written() {
     data.save_binlog_paths(report).await.unwrap();
     assert_eq!(
         house.works(&[&flush[..], &["--wait"]].concat()),
-        "everything is in files\n"
+        "the flush is complete\n"
     );
     let listed = house.json(&["segment", "list", "--collection", "books"]);
     assert_eq!(

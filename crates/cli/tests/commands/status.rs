@@ -60,7 +60,7 @@ async fn every_replica_is_shown_dead_or_alive() {
     assert!(page.contains("unreachable"), "{page}");
     assert!(
         page.contains(&format!(
-            "\nsilent   {} at {}: ",
+            "\nerror    {} at {}: ",
             dead[0].name(),
             dead[0].client_address()
         )),

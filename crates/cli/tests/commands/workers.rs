@@ -53,7 +53,8 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
     );
 
     let told = house.works(&["explain", "books"]);
-    let others = "No segment and no index task waits for a worker; to ask for one: quorate explain books --segment ID\n";
+    let others = "No segment or index task is waiting for a worker; to explain a segment, run: quorate explain \
+         books --segment ID\n";
     assert!(
         told.starts_with("data_channel 0: given\n") && told.ends_with(others),
         "{told}"

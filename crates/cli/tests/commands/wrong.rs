@@ -32,10 +32,7 @@ fn wrong_usage_is_exit_code_2() {
         ),
         (vec!["status", "--seeds", "a:1,,b:2"], "has no port"),
         (vec!["status", "--seeds", "a:99999"], "is not an address"),
-        (
-            vec!["status", "--seeds", &many],
-            "there are 17; at most 16 are taken",
-        ),
+        (vec!["status", "--seeds", &many], "17 given; the maximum is 16"),
         (vec!["status", "--deadline-ms", "0"], "0 is not in 1..=86400000"),
         (vec!["status", "--deadline-ms", "-1"], "unexpected argument"),
         (
@@ -48,15 +45,15 @@ fn wrong_usage_is_exit_code_2() {
         (create.to_vec(), "--field <NAME:TYPE[,OPTION]...>"),
         (
             [&create[..], &["--field", "id"]].concat(),
-            "has no type; write NAME:TYPE",
+            "missing type; write NAME:TYPE",
         ),
         (
             [&create[..], &["--field", "id:int"]].concat(),
-            "\"int\" is no type; known are bool",
+            "\"int\" is not a type; use one of bool",
         ),
         (
             [&create[..], &["--field", "v:float_vector,dim=99999999999"]].concat(),
-            "dim=99999999999 is no number",
+            "dim=99999999999 is not a number",
         ),
         (
             [&create[..], &["--field", "id:int64", "--schema", "f"]].concat(),
@@ -84,7 +81,7 @@ fn wrong_usage_is_exit_code_2() {
         ),
         (
             [&create[..], &["--field", "id:int64", "--property", "a"]].concat(),
-            "has no value; write KEY=VALUE",
+            "missing value; write KEY=VALUE",
         ),
         (
             [
@@ -148,7 +145,10 @@ fn a_file_that_is_no_schema_is_one_line_with_its_place() {
         (vec![], "is not a schema: EOF"),
         (b"{\"fields\": [\n{\"name\": 1}]}".to_vec(), "at line 2 column"),
         (vec![0xff; 100], "is not a schema"),
-        (vec![b'['; 2_000_000], "has more than 1638400 bytes"),
+        (
+            vec![b'['; 2_000_000],
+            "is larger than the request limit of 1638400 bytes",
+        ),
     ];
     for (content, want) in cases {
         fs::write(&file, content).unwrap();

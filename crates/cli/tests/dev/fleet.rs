@@ -142,7 +142,10 @@ impl Fleet {
 
     /// Process ids of replicas that it has told so far.
     pub fn pids(&self) -> Vec<u32> {
-        let told = self.said.iter().filter_map(|line| line.split_once("runs, pid "));
+        let told = self
+            .said
+            .iter()
+            .filter_map(|line| line.split_once("started, pid "));
         told.map(|(_, pid)| pid.trim().parse().unwrap()).collect()
     }
 

@@ -36,7 +36,7 @@ fn signals_leave_nothing_either() {
 #[test]
 fn a_signal_during_the_start_leaves_nothing() {
     let mut fleet = Fleet::start(&[]);
-    fleet.until("runs, pid");
+    fleet.until("started, pid");
     fleet.signal(Signal::INT);
     fleet.ends_clean();
 }

@@ -76,7 +76,7 @@ fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
 fn a_stopped_replica_can_be_started_at_once() {
     let mut fleet = Fleet::running(&["--workers", "0"]);
     fleet.say("stop b\nstart b");
-    fleet.until("replica b ended: exit status: 0");
+    fleet.until("replica b exited: exit status: 0");
     fleet.until("replica b is back as ");
     fleet.say("quit");
     fleet.ends_clean();
@@ -86,9 +86,9 @@ fn a_stopped_replica_can_be_started_at_once() {
 fn what_cannot_be_done_is_told_and_ends_nothing() {
     let mut fleet = Fleet::running(&["--replicas", "1", "--workers", "0"]);
     let cases = [
-        ("explode", "\"explode\" is no command; there are: kill"),
-        ("kill", "kill whom?"),
-        ("kill z", "there is no replica \"z\"; there are a"),
+        ("explode", "unknown command \"explode\"; the commands are: kill"),
+        ("kill", "kill needs a target"),
+        ("kill z", "there is no replica \"z\"; the replicas are a"),
         ("start a", "replica a runs already"),
         ("transfer", "leadership was not handed over"),
         ("help", "kill|pause|resume|stop|start"),
@@ -98,9 +98,9 @@ fn what_cannot_be_done_is_told_and_ends_nothing() {
         fleet.until(want);
     }
     fleet.say("kill a");
-    fleet.until("nobody leads");
+    fleet.until("no leader");
     fleet.say("kill leader");
-    fleet.until("nobody leads at the moment");
+    fleet.until("there is no leader right now");
     fleet.say("resume a");
     fleet.until("replica a does not run");
     fleet.say("quit");

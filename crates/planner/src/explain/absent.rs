@@ -26,7 +26,7 @@ pub(super) fn absent(desk: &Desk<'_>, work: Work) -> Vec<String> {
         Work::DataChannel { .. } => "the collection has no such shard",
         Work::QueryChannel { .. } => "the collection has no such replica or shard, or is not loaded",
     };
-    vec![format!("Nobody is to hold it: {why}.")]
+    vec![format!("There is no such assignment: {why}.")]
 }
 
 /// Why no query node is to load a segment.
@@ -37,28 +37,28 @@ fn unloaded(
     segment: SegmentId,
 ) -> Vec<String> {
     let Some(segment) = desk.image.segment(collection, segment) else {
-        return vec!["There is no such segment, or none any more.".to_owned()];
+        return vec!["The segment does not exist, or no longer exists.".to_owned()];
     };
     let stage = match segment.state {
         SegmentState::Growing => {
-            "It is growing; its flush comes when it is full or old, or with `quorate segment flush`."
+            "The segment is growing; it is flushed when it is full or old, or by `quorate segment flush`."
                 .to_owned()
         }
         SegmentState::Sealed => {
             format!(
-                "It is sealed and waits for {} to flush it.",
+                "The segment is sealed and is waiting for {} to flush it.",
                 writer(desk, &segment)
             )
         }
         SegmentState::Flushing => {
             format!(
-                "Its flush has begun and waits for {} to end it.",
+                "The segment is being flushed and is waiting for {} to finish.",
                 writer(desk, &segment)
             )
         }
-        SegmentState::Flushed => "It is flushed.".to_owned(),
+        SegmentState::Flushed => "The segment is flushed.".to_owned(),
         SegmentState::Dropped => {
-            return vec!["It was dropped, so nobody is to serve it any more.".to_owned()];
+            return vec!["The segment was dropped, so it is no longer served.".to_owned()];
         }
     };
     let mut sentences = vec![stage];
@@ -73,7 +73,7 @@ fn writer(desk: &Desk<'_>, segment: &Segment) -> String {
     let holder = holding.and_then(|holding| holding.holder);
     match holder.filter(|holder| desk.crew.find(*holder).is_some()) {
         Some(holder) => name(desk, holder),
-        None => format!("whoever gets the data channel of shard {shard}"),
+        None => format!("the next data node assigned to shard {shard}"),
     }
 }
 
@@ -82,7 +82,7 @@ fn served(desk: &Desk<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<St
     let (collection, shard) = (segment.collection, segment.shard);
     let unserved = |what: &str, how: &str| {
         vec![format!(
-            "Nobody serves it, because its {what} is not loaded; `quorate {how}` changes that."
+            "It is not served because its {what} is not loaded; run `quorate {how}` to load it."
         )]
     };
     let Some(load) = desk.image.load(collection) else {
@@ -92,7 +92,7 @@ fn served(desk: &Desk<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<St
         return unserved("partition", "load --partition");
     }
     if !segment.state.is_open() {
-        let soon = "What it belongs to was loaded a moment ago, and the cluster has not come to it yet.";
+        let soon = "Its collection or partition was just loaded, and the segment has not been scheduled yet.";
         return vec![soon.to_owned()];
     }
     let shard = Work::QueryChannel {
@@ -100,7 +100,10 @@ fn served(desk: &Desk<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<St
         replica,
         shard,
     };
-    vec!["Query nodes load it after that.".to_owned(), led(desk, shard)]
+    vec![
+        "Query nodes load it after the flush.".to_owned(),
+        led(desk, shard),
+    ]
 }
 
 /// Who has a segment's rows because they came through its shard's channel.
@@ -113,10 +116,10 @@ fn led(desk: &Desk<'_>, shard: Work) -> String {
         .find(|leader| leader.replica.0 == replica && u64::from(leader.shard) == number);
     match leads.map(|leader| leader.node.worker) {
         Some(worker) => format!(
-            "Meanwhile {} {}, which leads its shard, serves its rows.",
+            "Meanwhile its shard leader, {} {}, serves its rows.",
             worker.kind, worker.name
         ),
-        None => format!("Meanwhile nobody serves its rows, because nobody leads shard {number} yet."),
+        None => format!("Meanwhile its rows are not served, because shard {number} has no leader yet."),
     }
 }
 
@@ -132,12 +135,14 @@ pub(super) fn meanwhile(desk: &Desk<'_>, work: Work) -> Option<String> {
     let shard = desk.image.shard_of(work)?;
     let is_dropped = |segment: Segment| segment.state == SegmentState::Dropped;
     if desk.image.segment(collection, segment).is_some_and(is_dropped) {
-        return Some("It was compacted, and is served until all that replaces it is loaded.".to_owned());
+        return Some(
+            "The segment was compacted, and is served until all its replacements are loaded.".to_owned(),
+        );
     }
     let seen = desk.image.shard_segment(shard, segment);
     match seen.map(|seen| seen.place) {
         Some(Place::Leader) => Some(led(desk, shard)),
-        Some(Place::Nobody) => Some("Meanwhile a search misses its rows.".to_owned()),
+        Some(Place::Nobody) => Some("Meanwhile searches miss its rows.".to_owned()),
         Some(Place::Growing | Place::Node(_)) => None,
         None => Some("Meanwhile the segments that it was compacted from are served.".to_owned()),
     }
@@ -148,11 +153,13 @@ fn unbuilt(desk: &Desk<'_>, collection: CollectionId, segment: SegmentId, index:
     let results = desk.image.index_results(collection, segment);
     let result = results.into_iter().find(|result| result.index == index);
     match result.map(|result| result.outcome) {
-        Some(IndexOutcome::Built(_)) => "Nobody is to hold it: the index is built.".to_owned(),
+        Some(IndexOutcome::Built(_)) => "There is no such assignment: the index is already built.".to_owned(),
         Some(IndexOutcome::GivenUp { why }) => format!(
-            "It failed too often and was given up; the last worker said: {why:?}. `quorate index alter` has it tried again."
+            "The build failed too often and is no longer retried; last error: {why:?}. Run `quorate \
+             index alter` to retry it."
         ),
-        None => "Nobody is to hold it: there is no such index, or nothing to build, or the segment is not flushed."
+        None => "There is no such assignment: the index does not exist, there is nothing to build, or the \
+             segment is not flushed."
             .to_owned(),
     }
 }

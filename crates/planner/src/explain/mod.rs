@@ -72,7 +72,7 @@ pub fn objection(image: &Image, now: LogTime, work: Work, to: WorkerId) -> Optio
     let hand = &desk.crew.hands[at];
     if hand.kind != kind {
         return Some(format!(
-            "It takes {}; {} is {}.",
+            "This assignment needs {}; {} is {}.",
             words::one(kind),
             hand.face.name,
             words::one(hand.kind)
@@ -137,7 +137,7 @@ fn leaving(desk: &Desk<'_>, holding: &Holding) -> Vec<String> {
     let names: Vec<_> = workers.into_iter().flatten().map(|id| name(desk, id)).collect();
     let has = if names.len() == 1 { "has" } else { "have" };
     vec![format!(
-        "Nobody is to hold it any more; {} {has} not let go of it yet.",
+        "The assignment is no longer needed; {} {has} not released it yet.",
         words::list(&names)
     )]
 }
@@ -145,17 +145,19 @@ fn leaving(desk: &Desk<'_>, holding: &Holding) -> Vec<String> {
 fn free(desk: &mut Desk<'_>, work: Work, holding: &Holding) -> (Standing, Vec<String>) {
     // Its rows may well be served, by its shard's leader.
     let nobody = match work.kind() {
-        WorkKind::QuerySegment => "No query node has it loaded",
-        WorkKind::DataChannel | WorkKind::QueryChannel | WorkKind::IndexTask => "Nobody holds it",
+        WorkKind::QuerySegment => "No query node has loaded the segment",
+        WorkKind::DataChannel | WorkKind::QueryChannel | WorkKind::IndexTask => {
+            "No worker holds this assignment"
+        }
     };
     if holding.free_at > desk.now {
         let left_ms = holding.free_at.0 - desk.now.0;
-        let rests = format!("{nobody}; it rests for another {}.", seconds(left_ms));
+        let rests = format!("{nobody}; it will be retried in {}.", seconds(left_ms));
         return (Standing::Resting, vec![rests]);
     }
     let next = match desk.choose(work, holding.failures) {
         Some(at) => format!(
-            "It waits for its turn; {} would take it now.",
+            "It is queued for placement; {} would get it now.",
             name(desk, desk.crew.hands[at].id)
         ),
         None => nobody_can(&hindrances(desk, work, None), work.kind().worker()),
@@ -184,7 +186,7 @@ fn moving(
 ) -> Vec<String> {
     let (from, to) = (name(desk, holder), name(desk, next));
     let how = if work.kind().is_exclusive() {
-        format!("{to} gets it once {from} has let go of it.")
+        format!("{to} gets it once {from} has released it.")
     } else {
         format!("{from} serves it until {to} holds it.")
     };
@@ -193,19 +195,19 @@ fn moving(
         .find(holder)
         .is_some_and(|at| desk.crew.hands[at].draining);
     let why = if is_draining {
-        format!("It leaves because {from} is being emptied.")
+        format!("It is moving because {from} is draining.")
     } else if holding.stays_until > desk.now {
-        "It leaves because somebody moved it.".to_owned()
+        "It was moved manually.".to_owned()
     } else {
-        "It leaves to spread the load, or to make room for another replica.".to_owned()
+        "It is moving to balance the load or to free a node for another replica.".to_owned()
     };
-    vec![format!("It moves from {from} to {to}."), how, why]
+    vec![format!("The assignment is moving from {from} to {to}."), how, why]
 }
 
 fn given(desk: &mut Desk<'_>, work: Work, holding: &Holding, holder: WorkerId) -> (Standing, Vec<String>) {
     let worker = name(desk, holder);
     let Some(at) = desk.crew.find(holder) else {
-        let gone = format!("It was with {worker}; it is taken back, and another one gets it.");
+        let gone = format!("It was assigned to {worker}; it will be reassigned.");
         return (Standing::Given, vec![gone]);
     };
     let session = desk.image.worker(holder).and_then(|worker| worker.session);
@@ -215,12 +217,12 @@ fn given(desk: &mut Desk<'_>, work: Work, holding: &Holding, holder: WorkerId) -
     let is_held = assignment.is_some_and(|assignment| assignment.is_held(epoch));
     let how = match assignment {
         Some(assignment) => held(&worker, assignment, epoch),
-        None => format!("{worker} was given it."),
+        None => format!("It is assigned to {worker}."),
     };
     let mut sentences = vec![how];
     if let Some(former) = holding.former {
         let former = name(desk, former);
-        sentences.push(format!("{former} had it before and has not let go of it yet."));
+        sentences.push(format!("{former} held it before and has not released it yet."));
     }
     sentences.push(stays(desk, work, holding, at));
     let standing = if is_held { Standing::Held } else { Standing::Given };
@@ -231,13 +233,11 @@ fn held(worker: &str, assignment: Assignment, epoch: Epoch) -> String {
     if assignment.is_held(epoch) {
         format!("{worker} holds it.")
     } else if assignment.held_epoch == Epoch(0) {
-        format!("{worker} was given it and has not said yet that it holds it.")
+        format!("It is assigned to {worker}, which has not confirmed it yet.")
     } else if assignment.held_epoch != epoch {
-        format!("{worker} was started again since it held it, and has not said yet that it holds it again.")
+        format!("{worker} held it before restarting and has not confirmed it again yet.")
     } else {
-        format!(
-            "{worker} holds it as it was; it has changed, and {worker} has not said yet that it holds the new one."
-        )
+        format!("{worker} holds an older generation of it and has not confirmed the new one yet.")
     }
 }
 
@@ -253,26 +253,26 @@ fn stays(desk: &mut Desk<'_>, work: Work, holding: &Holding, at: usize) -> Strin
     match to {
         Some(to) if draining => {
             let to = name(desk, desk.crew.hands[to].id);
-            format!("{worker} is being emptied; {to} is to take it, when fewer others are under way.")
+            format!(
+                "{worker} is draining; the assignment will move to {to} when fewer moves are in progress."
+            )
         }
         None if draining => {
             let hindrances = hindrances(desk, work, Some(id));
             format!(
-                "{worker} is being emptied, and it stays there for now. {}",
+                "{worker} is draining, but keeps the assignment for now. {}",
                 nobody_can(&hindrances, kind.worker())
             )
         }
         _ if holding.stays_until > desk.now => words::moved_here(holding.stays_until.0 - desk.now.0),
-        Some(_) if desk.image.balance().paused => {
-            "It stays there: the balance is paused, so nothing moves to spread the load.".to_owned()
-        }
+        Some(_) if desk.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
         Some(to) if is_worth(desk, work, at, to, holding.weight) => {
             let to = name(desk, desk.crew.hands[to].id);
             format!(
-                "{to} is emptier by more than a tenth: this or another one of {worker} moves there, a few at a time."
+                "{to} has over 10% less load, so this or another assignment of {worker} will move there, \
+                 a few at a time."
             )
         }
-        _ => "It stays there: nobody who may take it is emptier by so much that moving it is worth it."
-            .to_owned(),
+        _ => "It stays there: no eligible worker has a load low enough to justify a move.".to_owned(),
     }
 }

@@ -40,49 +40,49 @@ fn a_channel_from_its_beginning_to_its_end() {
     };
     say(
         &mut |_| (),
-        "Free: Nobody holds it. It waits for a data node: there is no other that could take it.",
+        "Free: No worker holds this assignment. It is waiting for a data node, and none is available.",
     );
     say(
         &mut |world| world.join("d1", "", &[]),
-        "Free: Nobody holds it. It waits for its turn; data node d1 would take it now.",
+        "Free: No worker holds this assignment. It is queued for placement; data node d1 would get it \
+         now.",
     );
     say(
         &mut |world| assert_eq!(world.run(), 1),
-        "Given: Data node d1 was given it and has not said yet that it holds it. It stays there: nobody who may take it is \
-         emptier by so much that moving it is worth it.",
+        "Given: It is assigned to data node d1, which has not confirmed it yet. It stays there: no \
+         eligible worker has a load low enough to justify a move.",
     );
     say(
         &mut |world| world.report(),
-        "Held: Data node d1 holds it. It stays there: nobody who may take it is emptier by so much that moving it is worth it.",
+        "Held: Data node d1 holds it. It stays there: no eligible worker has a load low enough to \
+         justify a move.",
     );
     say(
         &mut |world| world.join("d1", "", &[]),
-        "Given: Data node d1 was started again since it held it, and has not said yet that it holds it again. It stays there: \
-         nobody who may take it is emptier by so much that moving it is worth it.",
+        "Given: Data node d1 held it before restarting and has not confirmed it again yet. It stays \
+         there: no eligible worker has a load low enough to justify a move.",
     );
     say(
         &mut |world| {
             world.report();
             world.drain("d1");
         },
-        "Held: Data node d1 holds it. Data node d1 is being emptied, and it stays there for now. It waits for a data node: there \
-         is no other that could take it.",
+        "Held: Data node d1 holds it. Data node d1 is draining, but keeps the assignment for now. It is \
+         waiting for a data node, and none is available.",
     );
     say(
         &mut |world| {
             world.join("d2", "", &[]);
             world.run();
         },
-        "Moving: It moves from data node d1 to data node d2. Data node d2 gets it once data node d1 has let go of it. It leaves \
-         because data node d1 is being emptied.",
+        "Moving: The assignment is moving from data node d1 to data node d2. Data node d2 gets it once \
+         data node d1 has released it. It is moving because data node d1 is draining.",
     );
     world.leave("d1");
     let gone = world.ids["d1"];
     assert_eq!(
         said(&world, work),
-        format!(
-            "Given: It was with worker {gone}, which is gone; it is taken back, and another one gets it."
-        )
+        format!("Given: It was assigned to worker {gone}, which is gone; it will be reassigned.")
     );
 }
 
@@ -97,14 +97,14 @@ fn a_replica_that_finds_nobody() {
     assert_eq!(
         said(&world, waiting),
         format!(
-            "Free: Nobody holds it. It waits for a query node that can take it: q1 serves replica {replica} of the \
-             collection, and one worker serves one replica only."
+            "Free: No worker holds this assignment. It is waiting for a query node that can take it: q1 \
+             serves replica {replica} of the collection, and a worker can serve only one replica."
         )
     );
     assert_eq!(
         objection(&world.image(), world.now(), waiting, world.ids["q1"]),
         Some(format!(
-            "q1 serves replica {replica} of the collection, and one worker serves one replica only."
+            "q1 serves replica {replica} of the collection, and a worker can serve only one replica."
         ))
     );
 }
@@ -128,13 +128,11 @@ fn what_the_balancer_waits_for() {
     };
     assert_eq!(
         last(&world),
-        "Data node d2 is emptier by more than a tenth: this or another one of data node d1 moves there, a few at a time."
+        "Data node d2 has over 10% less load, so this or another assignment of data node d1 will move \
+         there, a few at a time."
     );
     world.apply(&Command::Query(QueryCommand::PauseBalance { paused: true }));
-    assert_eq!(
-        last(&world),
-        "It stays there: the balance is paused, so nothing moves to spread the load."
-    );
+    assert_eq!(last(&world), "It stays there because balancing is paused.");
 }
 
 #[test]
@@ -144,12 +142,13 @@ fn what_was_moved_by_hand_says_so() {
     world.join("d2", "", &[]);
     let (from, to) = (Some(world.ids["d1"]), world.ids["d2"]);
     world.apply(&Command::Work(WorkCommand::Move(WorkMove { work, from, to })));
-    assert!(said(&world, work).ends_with("It leaves because somebody moved it."));
+    assert!(said(&world, work).ends_with("It was moved manually."));
     world.report();
     world.report();
     assert_eq!(
         said(&world, work),
-        "Held: Data node d2 holds it. It stays there for another 60 min: somebody moved it there."
+        "Held: Data node d2 holds it. It stays there for another 60 min because it was moved there \
+         manually."
     );
 }
 
@@ -175,6 +174,7 @@ fn what_failed_says_how() {
     fail(&mut world, "d1", work);
     assert_eq!(
         said(&world, work),
-        "Resting: Nobody holds it; it rests for another 0.2 s. It failed once; the last worker said: \"no room\"."
+        "Resting: No worker holds this assignment; it will be retried in 0.2 s. It failed once; last \
+         error: \"no room\"."
     );
 }

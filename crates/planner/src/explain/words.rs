@@ -35,7 +35,7 @@ pub(super) fn capital(sentence: &str) -> String {
 /// `a`, `a and b`, `a, b and 7 others`.
 pub(super) fn list(names: &[String]) -> String {
     match names {
-        [] => "nobody".to_owned(),
+        [] => "no worker".to_owned(),
         [one] => one.clone(),
         _ if names.len() > NAMED_MAX => {
             let shown = NAMED_MAX - 1;
@@ -53,7 +53,7 @@ pub(super) fn seconds(ms: u64) -> String {
 /// Why the balancer leaves a work alone for so long.
 pub(super) fn moved_here(ms: u64) -> String {
     let minutes = ms.div_ceil(60_000);
-    format!("It stays there for another {minutes} min: somebody moved it there.")
+    format!("It stays there for another {minutes} min because it was moved there manually.")
 }
 
 /// What its last failure was.
@@ -62,14 +62,14 @@ pub(super) fn failed(holding: &Holding) -> String {
         1 => "once".to_owned(),
         failures => format!("{failures} times in a row"),
     };
-    format!("It failed {times}; the last worker said: {:?}.", holding.failure)
+    format!("It failed {times}; last error: {:?}.", holding.failure)
 }
 
 /// Why nobody gets a work. `hindrances` names the workers of the kind that it needs, each with what is in its way.
 pub(super) fn nobody_can(hindrances: &[(Hindrance, String)], kind: WorkerKind) -> String {
     let kind = one(kind);
     if hindrances.is_empty() {
-        return format!("It waits for {kind}: there is no other that could take it.");
+        return format!("It is waiting for {kind}, and none is available.");
     }
     let mut kinds: Vec<_> = hindrances.iter().map(|(hindrance, _)| *hindrance).collect();
     kinds.sort_unstable();
@@ -80,7 +80,10 @@ pub(super) fn nobody_can(hindrances: &[(Hindrance, String)], kind: WorkerKind) -
         because(*hindrance, &list(&names), names.len() == 1)
     };
     let reasons: Vec<_> = kinds.iter().map(reason).collect();
-    format!("It waits for {kind} that can take it: {}.", reasons.join("; "))
+    format!(
+        "It is waiting for {kind} that can take it: {}.",
+        reasons.join("; ")
+    )
 }
 
 /// What is in one worker's way, as a sentence.
@@ -95,15 +98,16 @@ fn because(hindrance: Hindrance, names: &str, is_one: bool) -> String {
         ("are", "have", "serve")
     };
     match hindrance {
-        Hindrance::Draining => format!("{names} {is} being emptied"),
+        Hindrance::Draining => format!("{names} {is} draining"),
         Hindrance::NoSlot => format!("{names} {has} no free slot"),
         Hindrance::Serves(replica) => {
             format!(
-                "{names} {serves} replica {replica} of the collection, and one worker serves one replica only"
+                "{names} {serves} replica {replica} of the collection, and a worker can serve only one \
+                 replica"
             )
         }
-        Hindrance::IsFor(replica) => format!("{names} {is} for replica {replica} of the collection"),
+        Hindrance::IsFor(replica) => format!("{names} {is} reserved for replica {replica} of the collection"),
         Hindrance::Group => format!("{names} {is} in another resource group"),
-        Hindrance::Later => format!("{names} {is} not looked at yet"),
+        Hindrance::Later => format!("{names} {has} not been considered yet"),
     }
 }

@@ -11,12 +11,12 @@ pub(super) fn from_text(data_type: DataType, text: &str) -> Result<DefaultValue,
     let wrong = |what: &str| format!("the default {text:?} is {what}");
     let kind = match shape(data_type)? {
         Shape::Bool => Kind::BoolValue(text.parse().map_err(|_| wrong("neither true nor false"))?),
-        Shape::Int => Kind::IntValue(text.parse().map_err(|_| wrong("no whole number of 64 bits"))?),
+        Shape::Int => Kind::IntValue(text.parse().map_err(|_| wrong("not a 64-bit integer"))?),
         Shape::Float => {
-            let value: f64 = text.parse().map_err(|_| wrong("no number"))?;
+            let value: f64 = text.parse().map_err(|_| wrong("not a number"))?;
             Kind::FloatValue(narrowed(value).ok_or_else(|| wrong("too large for a float"))?)
         }
-        Shape::Double => Kind::DoubleValue(text.parse().map_err(|_| wrong("no number"))?),
+        Shape::Double => Kind::DoubleValue(text.parse().map_err(|_| wrong("not a number"))?),
         Shape::String => Kind::StringValue(text.to_owned()),
     };
     Ok(DefaultValue { kind: Some(kind) })
@@ -27,17 +27,13 @@ pub(super) fn from_json(data_type: DataType, value: &Value) -> Result<DefaultVal
     let wrong = |what: &str| format!("the default {value} is {what}");
     let kind = match shape(data_type)? {
         Shape::Bool => Kind::BoolValue(value.as_bool().ok_or_else(|| wrong("neither true nor false"))?),
-        Shape::Int => Kind::IntValue(
-            value
-                .as_i64()
-                .ok_or_else(|| wrong("no whole number of 64 bits"))?,
-        ),
+        Shape::Int => Kind::IntValue(value.as_i64().ok_or_else(|| wrong("not a 64-bit integer"))?),
         Shape::Float => {
-            let value = number(value).ok_or_else(|| wrong("no number"))?;
+            let value = number(value).ok_or_else(|| wrong("not a number"))?;
             Kind::FloatValue(narrowed(value).ok_or_else(|| wrong("too large for a float"))?)
         }
-        Shape::Double => Kind::DoubleValue(number(value).ok_or_else(|| wrong("no number"))?),
-        Shape::String => Kind::StringValue(value.as_str().ok_or_else(|| wrong("no text"))?.to_owned()),
+        Shape::Double => Kind::DoubleValue(number(value).ok_or_else(|| wrong("not a number"))?),
+        Shape::String => Kind::StringValue(value.as_str().ok_or_else(|| wrong("not a string"))?.to_owned()),
     };
     Ok(DefaultValue { kind: Some(kind) })
 }
@@ -116,12 +112,12 @@ mod tests {
             (
                 DataType::Int64,
                 "9223372036854775808",
-                Err("the default \"9223372036854775808\" is no whole number of 64 bits"),
+                Err("the default \"9223372036854775808\" is not a 64-bit integer"),
             ),
             (
                 DataType::Int16,
                 "",
-                Err("the default \"\" is no whole number of 64 bits"),
+                Err("the default \"\" is not a 64-bit integer"),
             ),
             (DataType::Float, "0.1", Ok("0.1")),
             (
@@ -132,7 +128,11 @@ mod tests {
             (DataType::Float, "inf", Ok("\"inf\"")),
             (DataType::Double, "1e300", Ok("1e+300")),
             (DataType::Double, "NaN", Ok("\"NaN\"")),
-            (DataType::Double, "much", Err("the default \"much\" is no number")),
+            (
+                DataType::Double,
+                "much",
+                Err("the default \"much\" is not a number"),
+            ),
             (DataType::Varchar, "", Ok("\"\"")),
             (DataType::Varchar, "a \u{1b}", Ok("\"a \\u001b\"")),
             (
@@ -159,18 +159,14 @@ mod tests {
     fn json_of_another_kind_is_refused() {
         let cases = [
             (DataType::Bool, "1", "the default 1 is neither true nor false"),
-            (
-                DataType::Int32,
-                "1.5",
-                "the default 1.5 is no whole number of 64 bits",
-            ),
+            (DataType::Int32, "1.5", "the default 1.5 is not a 64-bit integer"),
             (
                 DataType::Float,
                 "1e300",
                 "the default 1e300 is too large for a float",
             ),
-            (DataType::Double, "\"1\"", "the default \"1\" is no number"),
-            (DataType::Varchar, "{}", "the default {} is no text"),
+            (DataType::Double, "\"1\"", "the default \"1\" is not a number"),
+            (DataType::Varchar, "{}", "the default {} is not a string"),
         ];
         for (data_type, json, want) in cases {
             let value: Value = serde_json::from_str(json).unwrap();

@@ -14,10 +14,12 @@ use super::{data_type, default};
 /// Reads one field.
 pub(crate) fn parse(text: &str) -> Result<v1::Field, String> {
     let (name, rest) = text.split_once(':').ok_or_else(|| {
-        "has no type; write NAME:TYPE[,OPTION]..., for example id:int64,primary or vec:float_vector,dim=128".to_owned()
+        "missing type; write NAME:TYPE[,OPTION]..., for example id:int64,primary or \
+         vec:float_vector,dim=128"
+            .to_owned()
     })?;
     if name.is_empty() {
-        return Err("has no name before the colon; write NAME:TYPE[,OPTION]...".to_owned());
+        return Err("missing name before the colon; write NAME:TYPE[,OPTION]...".to_owned());
     }
     let mut parts = split(rest)?.into_iter();
     let word = parts.next().unwrap_or_default();
@@ -74,8 +76,8 @@ fn set(
                 Ok(())
             }
             None => Err(format!(
-                "{key:?} is no option; known are primary, auto_id, partition_key, nullable, dim=, max_length=, \
-                 max_capacity=, element=, default=, description=, property.KEY="
+                "{key:?} is not an option; use one of primary, auto_id, partition_key, nullable, dim=, \
+                 max_length=, max_capacity=, element=, default=, description=, property.KEY="
             )),
         },
     }
@@ -84,7 +86,7 @@ fn set(
 fn flag(field: &mut bool, key: &str, value: Option<String>) -> Result<(), String> {
     if let Some(value) = value {
         return Err(format!(
-            "{key:?} takes no value, and has {value:?}; leave it out for no"
+            "{key:?} takes no value, but got {value:?}; omit the option to turn it off"
         ));
     }
     *field = true;
@@ -94,7 +96,7 @@ fn flag(field: &mut bool, key: &str, value: Option<String>) -> Result<(), String
 fn number<N: FromStr>(field: &mut N, key: &str, value: &str) -> Result<(), String> {
     *field = value
         .parse()
-        .map_err(|_| format!("{key}={value} is no number from 0 to {}", u32::MAX))?;
+        .map_err(|_| format!("{key}={value} is not a number from 0 to {}", u32::MAX))?;
     Ok(())
 }
 
@@ -130,7 +132,7 @@ fn split(text: &str) -> Result<Vec<Part>, String> {
         let next = left.strip_prefix(',');
         if next.is_none() && !left.is_empty() {
             return Err(format!(
-                "after the quotes of {key:?} stands {left:?}; put a comma between options"
+                "unexpected {left:?} after the quoted value of {key:?}; put a comma between options"
             ));
         }
         parts.push(Part {
@@ -155,7 +157,7 @@ fn unquote<'a>(quoted: &'a str, key: &str) -> Result<(String, &'a str), String> 
                 Some((_, c @ ('"' | '\\'))) => value.push(c),
                 Some((_, c)) => {
                     return Err(format!(
-                        "\\{} in the value of {key:?}: only \\\" and \\\\ are known",
+                        "invalid escape \\{} in the value of {key:?}: only \\\" and \\\\ are supported",
                         c.escape_debug()
                     ));
                 }
@@ -248,31 +250,31 @@ mod tests {
     #[test]
     fn what_is_no_field_says_why() {
         let cases = [
-            ("", "has no type; write NAME:TYPE"),
-            ("id", "has no type; write NAME:TYPE"),
-            (":int64", "has no name before the colon"),
-            ("id:", "\"\" is no type; known are bool"),
-            ("id:int", "\"int\" is no type"),
-            ("id:\u{1b}[2J", "\"\\u{1b}[2j\" is no type"),
+            ("", "missing type; write NAME:TYPE"),
+            ("id", "missing type; write NAME:TYPE"),
+            (":int64", "missing name before the colon"),
+            ("id:", "\"\" is not a type; use one of bool"),
+            ("id:int", "\"int\" is not a type"),
+            ("id:\u{1b}[2J", "\"\\u{1b}[2j\" is not a type"),
             ("id:int64=3", "the type \"int64\" takes no value"),
-            ("id:int64,", "\"\" is no option; known are primary"),
-            ("id:int64,Primary", "\"Primary\" is no option"),
+            ("id:int64,", "\"\" is not an option; use one of primary"),
+            ("id:int64,Primary", "\"Primary\" is not an option"),
             ("id:int64,primary,primary", "\"primary\" is given twice"),
             ("v:float_vector,dim=8,dimension=8", "\"dim\" is given twice"),
             (
                 "id:int64,primary=true",
-                "\"primary\" takes no value, and has \"true\"",
+                "\"primary\" takes no value, but got \"true\"",
             ),
             ("v:float_vector,dim", "\"dim\" needs a value: dim=..."),
-            ("v:float_vector,dim=", "dim= is no number from 0 to 4294967295"),
-            ("v:float_vector,dim=-1", "dim=-1 is no number"),
-            ("v:float_vector,dim=4294967296", "dim=4294967296 is no number"),
+            ("v:float_vector,dim=", "dim= is not a number from 0 to 4294967295"),
+            ("v:float_vector,dim=-1", "dim=-1 is not a number"),
+            ("v:float_vector,dim=4294967296", "dim=4294967296 is not a number"),
             (
                 "v:float_vector,dim=99999999999999999999999",
-                "dim=99999999999999999999999 is no number",
+                "dim=99999999999999999999999 is not a number",
             ),
-            ("a:array,element=thing", "\"thing\" is no type"),
-            ("a:int8,default=x", "the default \"x\" is no whole number"),
+            ("a:array,element=thing", "\"thing\" is not a type"),
+            ("a:int8,default=x", "the default \"x\" is not a 64-bit integer"),
             ("a:json,default={}", "only a bool, an integer"),
             (
                 "t:varchar,default=\"a",
@@ -288,11 +290,11 @@ mod tests {
             ),
             (
                 "t:varchar,default=\"a\"b",
-                "after the quotes of \"default\" stands \"b\"",
+                "unexpected \"b\" after the quoted value of \"default\"",
             ),
             ("t:varchar,default", "\"default\" needs a value"),
             ("t:varchar,property.a", "\"property.a\" needs a value"),
-            ("t:varchar,=1", "\"\" is no option"),
+            ("t:varchar,=1", "\"\" is not an option"),
         ];
         for (text, want) in cases {
             let error = parse(text).expect_err(text);

@@ -147,9 +147,9 @@ impl Failover {
                 "clients waited {} between two acknowledged writes",
                 short(gap.length)
             ),
-            (None, None) => "counting how long clients wait".to_owned(),
-            (None, Some(_)) if self.overtaken => "clients waited on for the next leader".to_owned(),
-            (None, Some(_)) => "no writes were acknowledged around it".to_owned(),
+            (None, None) => "measuring how long clients wait".to_owned(),
+            (None, Some(_)) if self.overtaken => "clients waited past another leader change".to_owned(),
+            (None, Some(_)) => "no writes were acknowledged around this time".to_owned(),
         }
     }
 
@@ -260,7 +260,7 @@ mod tests {
         let load = acknowledged(&[4_990_000, 4_995_000, 5_013_000, 5_018_000]);
         let mut killed = failover(Some((at(5_000_000), Deed::Kill)));
         assert_eq!((killed.reason(), killed.steps().as_str()), ("reason unknown", ""));
-        assert_eq!(killed.waited(), "counting how long clients wait");
+        assert_eq!(killed.waited(), "measuring how long clients wait");
         killed.account = Some(account());
         killed.close(at(6_000_000), &load);
         assert_eq!(killed.reason(), "crash");

@@ -128,9 +128,9 @@ impl State {
         match target {
             Target::Selected => Ok(self.selected),
             Target::Leader => {
-                let leader = self.leader.ok_or("nobody leads at the moment")?;
+                let leader = self.leader.ok_or("there is no leader right now")?;
                 self.place_of_node(leader.0.node)
-                    .ok_or_else(|| "the leader is none of these replicas".to_owned())
+                    .ok_or_else(|| "the leader is not one of these replicas".to_owned())
             }
             Target::Named(name) => {
                 let found = self
@@ -144,7 +144,7 @@ impl State {
                         .map(|replica| replica.place.name.as_str())
                         .collect();
                     format!(
-                        "there is no replica {:?}; there are {}",
+                        "there is no replica {:?}; the replicas are {}",
                         super::verbs::shown(name),
                         names.join(", ")
                     )
@@ -245,10 +245,10 @@ impl State {
                 replica.lives += 1;
                 Some((
                     Tone::Dim,
-                    format!("replica {name} runs, pid {}", pid.unwrap_or_default()),
+                    format!("replica {name} started, pid {}", pid.unwrap_or_default()),
                 ))
             }
-            Life::Ended(how) => Some((Tone::Warn, format!("replica {name} ended: {how}"))),
+            Life::Ended(how) => Some((Tone::Warn, format!("replica {name} exited: {how}"))),
             Life::Running | Life::Paused | Life::Unborn => None,
         };
         let node = replica.place.node;
@@ -321,7 +321,7 @@ impl State {
             if self.leader.take().is_some() {
                 self.leaderless = Some(at);
                 if self.stage != Stage::Stopping {
-                    self.say(at, Tone::Warn, "nobody leads");
+                    self.say(at, Tone::Warn, "no leader");
                 }
             }
             return;
@@ -396,7 +396,7 @@ impl State {
             Deed::Resume => format!("resume {name}"),
             Deed::Terminate => format!("stop {name}{leader}"),
             Deed::Start => format!("start {name}"),
-            Deed::Transfer => "leadership is to be handed over".to_owned(),
+            Deed::Transfer => "leadership transfer requested".to_owned(),
         };
         if deed == Deed::Transfer || (led && matches!(deed, Deed::Kill | Deed::Pause | Deed::Terminate)) {
             self.deed = Some((at, node, deed));
@@ -428,7 +428,7 @@ impl State {
             self.say(
                 at,
                 Tone::Warn,
-                format!("the session of worker {number} was fenced; it opens another"),
+                format!("the session of worker {number} was fenced; the worker is opening a new one"),
             );
         }
     }

@@ -76,7 +76,7 @@ impl Replica {
             Life::Unborn => "not started".to_owned(),
             Life::Running => self
                 .pid
-                .map_or_else(|| "runs".to_owned(), |pid| format!("pid {pid}")),
+                .map_or_else(|| "running".to_owned(), |pid| format!("pid {pid}")),
             Life::Paused => "paused".to_owned(),
             Life::Ended(how) => ended_word(how),
         }
@@ -104,7 +104,7 @@ fn ended_word(how: &str) -> String {
     } else if let Some(rest) = how.strip_prefix("exit status: ") {
         format!("exit {}", number(rest))
     } else {
-        "ended".to_owned()
+        "exited".to_owned()
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
             (Life::Paused, Some(77), "paused", "silent"),
             (ended("signal: 9 (SIGKILL)"), None, "signal 9", "-"),
             (ended("exit status: 0"), None, "exit 0", "-"),
-            (ended("its end was not seen"), None, "ended", "-"),
+            (ended("its end was not seen"), None, "exited", "-"),
         ];
         for (life, pid, process, role) in cases {
             let replica = Replica {

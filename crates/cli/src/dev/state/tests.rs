@@ -99,7 +99,7 @@ fn a_killed_leader_is_told_from_the_kill_to_the_gap() {
     );
     assert_eq!(
         said(&mut state),
-        ["replica a ended: signal: 9 (SIGKILL)", "nobody leads"]
+        ["replica a exited: signal: 9 (SIGKILL)", "no leader"]
     );
     state.apply(ms(1_002), Event::Leader(None));
     assert!(said(&mut state).is_empty(), "that is known");
@@ -145,7 +145,7 @@ fn a_failover_that_another_overtakes_is_told_before_it() {
         (
             Some(Deed::Transfer),
             false,
-            "transfer: clients waited on for the next leader".to_owned(),
+            "transfer: clients waited past another leader change".to_owned(),
         ),
     ];
     for (deed, is_written, want) in cases {
@@ -211,7 +211,7 @@ fn the_same_leader_is_no_failover() {
     state.apply(ms(20), Event::Leader(None));
     state.apply(ms(30), Event::Leader(None));
     state.apply(ms(40), Event::Leader(a));
-    assert_eq!(said(&mut state), ["nobody leads", "leader a again, term 1"]);
+    assert_eq!(said(&mut state), ["no leader", "leader a again, term 1"]);
     assert_eq!((state.failovers, state.failover.is_none()), (0, true));
 }
 
@@ -245,8 +245,8 @@ fn a_leader_that_leads_on_in_its_term_is_told() {
     assert_eq!(state.leader, None, "of another term, clients will tell");
     state.apply(ms(30), leads(1));
     let want = [
-        "replica a ended: exit status: 0",
-        "nobody leads",
+        "replica a exited: exit status: 0",
+        "no leader",
         "leader a again, term 1",
     ];
     assert_eq!(said(&mut state), want);
@@ -298,8 +298,8 @@ fn a_replica_that_comes_back_is_told_once() {
     state.apply(ms(60), follower());
     state.apply(ms(70), follower());
     let want = [
-        "replica b ended: exit status: 0",
-        "replica b runs, pid 7",
+        "replica b exited: exit status: 0",
+        "replica b started, pid 7",
         "replica b is back as follower",
     ];
     assert_eq!(said(&mut state), want);
@@ -367,7 +367,7 @@ fn replicas_are_found_and_selected() {
     assert_eq!(state.place_of(&named("c")), Ok(2));
     assert_eq!(state.place_of(&Target::Leader), Ok(0));
     let unknown = state.place_of(&named("z\u{7}")).expect_err("nobody");
-    assert_eq!(unknown, "there is no replica \"z?\"; there are a, b, c");
+    assert_eq!(unknown, "there is no replica \"z?\"; the replicas are a, b, c");
     for (by, want) in [(1, 1), (1, 2), (1, 0), (-1, 2)] {
         state.step(by);
         assert_eq!(state.place_of(&Target::Selected), Ok(want));

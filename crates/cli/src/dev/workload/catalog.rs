@@ -35,7 +35,7 @@ const DEMOS: [Demo; 3] = [
     },
     Demo {
         name: "pictures",
-        description: "pictures, found by what is on them",
+        description: "pictures, searchable by content",
         shards: 4,
         dimension: 512,
         partition_key: None,

@@ -38,13 +38,13 @@ pub(in super::super) async fn run(client: Client, events: Events) {
     let sinks = match prepare(&client).await {
         Ok(sinks) => sinks,
         Err(error) => {
-            let text = format!("the demo collections are neither indexed nor loaded: {error}");
+            let text = format!("cannot index and load the demo collections: {error}");
             // Nobody listens when the end has begun.
             tell(&events, Event::Said(Tone::Warn, text)).await;
             return;
         }
     };
-    let text = "the demo collections are indexed and loaded, and rows come in".to_owned();
+    let text = "the demo collections are indexed and loaded; simulated inserts are running".to_owned();
     if !tell(&events, Event::Said(Tone::Dim, text)).await {
         return;
     }
@@ -60,7 +60,7 @@ pub(in super::super) async fn run(client: Client, events: Events) {
         if let Err(error) = brought
             && !tell(
                 &events,
-                Event::Said(Tone::Warn, format!("rows were not taken: {error}")),
+                Event::Said(Tone::Warn, format!("a simulated insert failed: {error}")),
             )
             .await
         {

@@ -107,7 +107,7 @@ pub(in super::super) async fn run(
             started = Box::pin(starting) => match started {
                 Ok(worker) => live(worker, &mut own, &events).await,
                 Err(error) => {
-                    let text = format!("worker {name} has no session: {error}");
+                    let text = format!("worker {name} cannot open a session: {error}");
                     let heard = tell(&events, Event::Said(Tone::Warn, text)).await;
                     if heard { Stopped::Fenced } else { Stopped::Unheard }
                 }

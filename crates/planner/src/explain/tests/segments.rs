@@ -39,11 +39,11 @@ fn a_segment_from_its_beginning_to_its_end() {
     world.settle();
     let collection = collection(&world);
     let segment = world.grow(collection);
-    let growing =
-        "Absent: It is growing; its flush comes when it is full or old, or with `quorate segment flush`.";
+    let growing = "Absent: The segment is growing; it is flushed when it is full or old, or by \
+         `quorate segment flush`.";
     let led =
-        "Query nodes load it after that. Meanwhile query node q1, which leads its shard, serves its rows.";
-    let stays = "It stays there: nobody who may take it is emptier by so much that moving it is worth it.";
+        "Query nodes load it after the flush. Meanwhile its shard leader, query node q1, serves its rows.";
+    let stays = "It stays there: no eligible worker has a load low enough to justify a move.";
     let mut say = |step: &dyn Fn(&mut World), want: &str| {
         step(&mut world);
         assert_eq!(said_of(&world, segment), want);
@@ -51,13 +51,15 @@ fn a_segment_from_its_beginning_to_its_end() {
     say(
         &|_| (),
         &format!(
-            "{growing} Nobody serves it, because its collection is not loaded; `quorate load` changes that."
+            "{growing} It is not served because its collection is not loaded; run `quorate load` to load \
+             it."
         ),
     );
     say(
         &|world| world.load("a", 1, &[]),
         &format!(
-            "{growing} Query nodes load it after that. Meanwhile nobody serves its rows, because nobody leads shard 0 yet."
+            "{growing} Query nodes load it after the flush. Meanwhile its rows are not served, because \
+             shard 0 has no leader yet."
         ),
     );
     say(
@@ -76,7 +78,8 @@ fn a_segment_from_its_beginning_to_its_end() {
             release(world, &[DEFAULT_PARTITION]);
         },
         &format!(
-            "{growing} Nobody serves it, because its partition is not loaded; `quorate load --partition` changes that."
+            "{growing} It is not served because its partition is not loaded; run `quorate load \
+             --partition` to load it."
         ),
     );
     say(
@@ -84,24 +87,24 @@ fn a_segment_from_its_beginning_to_its_end() {
             world.load("a", 1, &[]);
             world.seal(collection, segment);
         },
-        &format!("Absent: It is sealed and waits for data node d1 to flush it. {led}"),
+        &format!("Absent: The segment is sealed and is waiting for data node d1 to flush it. {led}"),
     );
     say(
         &|world| world.save(collection, segment, SegmentState::Flushing, 0),
-        &format!("Absent: Its flush has begun and waits for data node d1 to end it. {led}"),
+        &format!("Absent: The segment is being flushed and is waiting for data node d1 to finish. {led}"),
     );
     say(
         &|world| world.save(collection, segment, SegmentState::Flushed, 5_000),
-        "Free: No query node has it loaded. Meanwhile query node q1, which leads its shard, serves its rows. It waits for \
-         its turn; query node q1 would take it now.",
+        "Free: No query node has loaded the segment. Meanwhile its shard leader, query node q1, serves \
+         its rows. It is queued for placement; query node q1 would get it now.",
     );
     say(
         &|world| {
             world.run();
         },
         &format!(
-            "Given: Query node q1 was given it and has not said yet that it holds it. Meanwhile query node q1, which leads \
-             its shard, serves its rows. {stays}"
+            "Given: It is assigned to query node q1, which has not confirmed it yet. Meanwhile its shard \
+             leader, query node q1, serves its rows. {stays}"
         ),
     );
     say(
@@ -113,18 +116,19 @@ fn a_segment_from_its_beginning_to_its_end() {
             release(world, &[]);
             world.settle();
         },
-        "Absent: It is flushed. Nobody serves it, because its collection is not loaded; `quorate load` changes that.",
+        "Absent: The segment is flushed. It is not served because its collection is not loaded; run \
+         `quorate load` to load it.",
     );
     say(
         &|world| {
             let segments = vec![segment];
             world.apply(&Command::Data(DataCommand::DropSegments { collection, segments }));
         },
-        "Absent: It was dropped, so nobody is to serve it any more.",
+        "Absent: The segment was dropped, so it is no longer served.",
     );
     assert_eq!(
         said_of(&world, SegmentId(0)),
-        "Absent: There is no such segment, or none any more."
+        "Absent: The segment does not exist, or no longer exists."
     );
 }
 
@@ -136,13 +140,14 @@ fn a_segment_that_was_there_before_its_collection_was_loaded() {
     world.load("a", 1, &[]);
     assert_eq!(
         said_of(&world, segment),
-        "Absent: It is flushed. What it belongs to was loaded a moment ago, and the cluster has not come to it yet."
+        "Absent: The segment is flushed. Its collection or partition was just loaded, and the segment \
+         has not been scheduled yet."
     );
     world.settle();
     assert_eq!(
         said_of(&world, segment),
-        "Free: No query node has it loaded. Meanwhile a search misses its rows. It waits for a query node: there is no \
-         other that could take it."
+        "Free: No query node has loaded the segment. Meanwhile searches miss its rows. It is waiting for \
+         a query node, and none is available."
     );
 }
 
@@ -174,13 +179,14 @@ fn what_a_compaction_replaced_and_what_replaces_it() {
     )));
     assert_eq!(
         said_of(&world, output),
-        "Free: No query node has it loaded. Meanwhile the segments that it was compacted from are served. It waits for its \
-         turn; query node q1 would take it now."
+        "Free: No query node has loaded the segment. Meanwhile the segments that it was compacted from \
+         are served. It is queued for placement; query node q1 would get it now."
     );
     assert_eq!(
         said_of(&world, input),
-        "Held: Query node q1 holds it. It was compacted, and is served until all that replaces it is loaded. It stays there: \
-         nobody who may take it is emptier by so much that moving it is worth it."
+        "Held: Query node q1 holds it. The segment was compacted, and is served until all its \
+         replacements are loaded. It stays there: no eligible worker has a load low enough to justify a \
+         move."
     );
 }
 
@@ -207,8 +213,8 @@ fn an_index_that_was_given_up_says_why() {
     }
     assert_eq!(
         said(&world, task),
-        "Absent: It failed too often and was given up; the last worker said: \"no room\". `quorate index alter` has it \
-         tried again."
+        "Absent: The build failed too often and is no longer retried; last error: \"no room\". Run \
+         `quorate index alter` to retry it."
     );
     let unknown = Work::IndexTask {
         collection,
@@ -217,6 +223,7 @@ fn an_index_that_was_given_up_says_why() {
     };
     assert_eq!(
         said(&world, unknown),
-        "Absent: Nobody is to hold it: there is no such index, or nothing to build, or the segment is not flushed."
+        "Absent: There is no such assignment: the index does not exist, there is nothing to build, or \
+         the segment is not flushed."
     );
 }
