@@ -262,7 +262,7 @@ async fn a_cluster_that_lost_its_quorum_for_good_is_recovered_and_grows_again() 
     tokio::time::timeout(LONG, async {
         while !std::fs::read_to_string(lost.log_path())
             .unwrap()
-            .contains("it has no leader now")
+            .contains("it has no leader, and")
         {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }

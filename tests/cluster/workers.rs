@@ -220,7 +220,7 @@ async fn a_worker_that_stood_still_for_a_while_keeps_its_work() {
     slow.signal(Signal::STOP);
     until(async || {
         let log = std::fs::read_to_string(leader.log_path()).unwrap();
-        log.contains("a worker does not answer")
+        log.contains("a worker is not responding")
     })
     .await;
     slow.signal(Signal::CONT);

@@ -358,7 +358,7 @@ async fn a_directory_that_is_not_the_replicas_own_is_refused() {
     };
     // Of another replica.
     std::fs::rename(foreign.path().join(other), victim.data_dir()).unwrap();
-    refused("of another replica", &format!("is that of replica {other}")).await;
+    refused("of another replica", &format!("belongs to replica {other}")).await;
     std::fs::rename(victim.data_dir(), foreign.path().join(other)).unwrap();
     // Of the replica with the same name in another cluster.
     std::fs::rename(foreign.path().join(victim.name()), victim.data_dir()).unwrap();

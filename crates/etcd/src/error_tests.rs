@@ -209,7 +209,7 @@ fn changes_of_members_and_leaders() {
         (
             member(&MemberError::TooMany { voters: 8, max: 7 }),
             precondition,
-            "etcdserver: there would be 8 voters; 7 are the most, because each write waits for a majority of them",
+            "etcdserver: the change would leave 8 voters; the limit is 7, because each write waits for a majority of them",
         ),
         (
             transfer(TransferError::NotLeader),

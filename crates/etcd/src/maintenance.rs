@@ -100,9 +100,7 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
 
     async fn defragment(&self, request: Request<DefragmentRequest>) -> Answer<DefragmentResponse> {
         self.require_root(request.metadata()).await?;
-        tracing::info!(
-            "asked to defragment: there is nothing to do, the state is in memory and files are written whole"
-        );
+        tracing::info!("ignoring a defragment request: the state is in memory and its files do not fragment");
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 

@@ -13,11 +13,12 @@ pub const VERSION: u8 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// There is not even the version.
-    #[error("there are no bytes where a stored value should be")]
+    #[error("a stored value is empty")]
     Empty,
     /// Another format, of a later build or of something else.
     #[error(
-        "a stored value has format {found}; this build reads format {VERSION}: is it of a later release?"
+        "a stored value has format {found}, but this build reads format {VERSION}; a newer release may have \
+         written it"
     )]
     Version {
         /// The byte found.
@@ -78,10 +79,10 @@ mod tests {
     #[test]
     fn what_is_no_envelope_says_why() {
         let cases: &[(&[u8], &str)] = &[
-            (&[], "there are no bytes where a stored value should be"),
+            (&[], "a stored value is empty"),
             (
                 &[2, 8, 1],
-                "a stored value has format 2; this build reads format 1: is it of a later release?",
+                "a stored value has format 2, but this build reads format 1; a newer release may have written it",
             ),
             (&[1, 8], "a stored message is truncated or damaged"),
             (&[1, 0xff], "a stored message is truncated or damaged"),

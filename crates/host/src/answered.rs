@@ -60,7 +60,8 @@ impl Answered {
             && *first == TLS_ALERT
         {
             buffer.set_filled(before);
-            let words = "the other side speaks TLS and this side does not; give the CA of its certificate";
+            let words = "the server uses TLS but this client does not; give the CA certificate that signed the \
+                 server's certificate";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, words)));
         }
         Poll::Ready(Ok(()))
@@ -146,7 +147,7 @@ mod tests {
             let (read, ()) = tokio::join!(reading, saying);
             assert_eq!(read.ok().as_deref(), *want, "{case}");
             let told = mishap.explain("closed".to_owned());
-            let why = "closed: the other side speaks TLS and this side does not";
+            let why = "closed: the server uses TLS but this client does not";
             assert_eq!(told.starts_with(why), want.is_none(), "{case}: {told}");
             assert_eq!(mishap.explain(told.clone()), told, "{case}: once is enough");
         }

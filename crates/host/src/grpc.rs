@@ -63,7 +63,7 @@ pub fn connect_lazy_noting(endpoint: &Endpoint, network: Arc<dyn Network>, misha
 async fn dial(network: Arc<dyn Network>, uri: Uri, mishap: Mishap) -> io::Result<TokioIo<Answered>> {
     let authority = uri
         .authority()
-        .ok_or_else(|| io::Error::other("an address without a host"))?;
+        .ok_or_else(|| io::Error::other("the address has no host"))?;
     let stream = network.dial(authority.as_str()).await?;
     Ok(TokioIo::new(Answered::by(stream, mishap)))
 }

@@ -30,13 +30,13 @@ pub enum Damage {
         len: usize,
     },
     /// An index row leads elsewhere, or an object lacks its index row.
-    #[error("the index row under key {key:02x?} does not fit its object")]
+    #[error("the index row under key {key:02x?} does not match its object")]
     Index {
         /// The index row's key.
         key: Vec<u8>,
     },
     /// An object counts or names its parts wrongly, or lives in something that is not there.
-    #[error("{what} {id} does not fit its parts")]
+    #[error("{what} {id} is inconsistent with related rows")]
     Object {
         /// What it is.
         what: &'static str,
@@ -44,13 +44,13 @@ pub enum Damage {
         id: u64,
     },
     /// Counts or a digest that were kept up to date differ from those computed from scratch.
-    #[error("the {what} kept up to date differs from the one computed again")]
+    #[error("the stored {what} differs from the recomputed value")]
     Sum {
         /// Which.
         what: &'static str,
     },
     /// An id or an epoch is above the counter that gives them out.
-    #[error("the number {number} was never given out")]
+    #[error("the id or epoch {number} was never allocated")]
     Counter {
         /// The id or epoch.
         number: u64,

@@ -381,8 +381,7 @@ mod tests {
         assert_eq!(log.machine.image().counts().answers, 3);
         assert!(ids(&mut log, 4, 3).is_ok());
         assert_eq!(log.machine.image().counts().answers, 2);
-        let forgotten =
-            "request 2 lies below the floor 3 that its client has acknowledged; its answer is forgotten";
+        let forgotten = "request 2 is below the floor 3 that its client has acknowledged; its cached result was discarded";
         assert_eq!(
             send(&mut log, 2, 1, &create("books")),
             (forgotten.to_owned(), false)
@@ -424,12 +423,12 @@ mod tests {
             (
                 3,
                 4,
-                "the parameter request.floor lies above the request's own sequence",
+                "the parameter request.floor is greater than the request's own sequence",
             ),
             (
                 1,
                 u64::MAX,
-                "the parameter request.floor lies above the request's own sequence",
+                "the parameter request.floor is greater than the request's own sequence",
             ),
         ];
         for (sequence, floor, want) in cases {
@@ -445,8 +444,7 @@ mod tests {
     #[test]
     fn an_unknown_client_executes_nothing() {
         let mut log = Log::new();
-        let unknown = "client 0000000000000000000000000000000c is not registered, or was evicted: whether the request \
-                       was executed earlier cannot be told; register under a new random id";
+        let unknown = "client 0000000000000000000000000000000c is not registered, or was evicted, so it is unknown whether the request was executed earlier; register with a new random id";
         assert_eq!(
             send(&mut log, 1, 1, &create("books")),
             (unknown.to_owned(), false)

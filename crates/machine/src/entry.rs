@@ -388,23 +388,23 @@ mod tests {
             (Bytes::from_static(&[1, 0xff, 0xff]), "entry 3 cannot be read"),
             (
                 sealed(|entry| entry.command = None),
-                "entry 3 has a command that this build does not know: is it of a later release?",
+                "entry 3 has a command that this build does not know; a newer release may have written it",
             ),
             (
                 sealed(|entry| (entry.command, entry.feature_level) = (None, 2)),
-                "entry 3 needs feature level 2, this build knows 1: install the release that the other replicas run",
+                "entry 3 needs feature level 2, but this build supports up to 1; install the release that the other replicas run",
             ),
             (
                 sealed(|entry| entry.request = Some(v1::RequestId::default())),
-                "entry 3 has a client id that this build does not know: is it of a later release?",
+                "entry 3 has a client id that this build does not know; a newer release may have written it",
             ),
             (
                 sealed(|entry| entry.command = Some(Wire::OpenSession(unknown_worker.clone()))),
-                "entry 3 has a kind of worker that this build does not know: is it of a later release?",
+                "entry 3 has a kind of worker that this build does not know; a newer release may have written it",
             ),
             (
                 sealed(|entry| entry.command = Some(Wire::CreateCollection(v1::CreateCollection::default()))),
-                "entry 3 has a consistency level that this build does not know: is it of a later release?",
+                "entry 3 has a consistency level that this build does not know; a newer release may have written it",
             ),
         ];
         for (bytes, want) in cases {

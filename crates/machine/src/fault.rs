@@ -7,7 +7,7 @@ use quorate_types::Index;
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
     /// The entry is not the next one.
-    #[error("entry {got} was to be applied where entry {expected} is next")]
+    #[error("cannot apply entry {got}: entry {expected} is next")]
     Gap {
         /// The index that is next.
         expected: Index,
@@ -24,7 +24,7 @@ pub enum Fault {
         source: OpenError,
     },
     /// The entry can be read but has a part that this build does not know or that no build writes.
-    #[error("entry {index} has {what} that this build does not know: is it of a later release?")]
+    #[error("entry {index} has {what} that this build does not know; a newer release may have written it")]
     Unknown {
         /// Its index.
         index: Index,
@@ -33,8 +33,8 @@ pub enum Fault {
     },
     /// The entry's meaning belongs to a level that this build does not know.
     #[error(
-        "entry {index} needs feature level {needs}, this build knows {known}: install the release that the other \
-         replicas run"
+        "entry {index} needs feature level {needs}, but this build supports up to {known}; install the \
+         release that the other replicas run"
     )]
     FeatureLevel {
         /// Its index.

@@ -97,7 +97,7 @@ mod tests {
         let fault = check_known(Index(7), 2, 1).expect_err("unknown");
         assert_eq!(
             fault.to_string(),
-            "entry 7 needs feature level 2, this build knows 1: install the release that the other replicas run"
+            "entry 7 needs feature level 2, but this build supports up to 1; install the release that the other replicas run"
         );
     }
 }

@@ -25,7 +25,7 @@ const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 
 /// Settings of a [`Coordinator`].
 #[derive(Clone)]
-#[must_use = "nothing runs before `start`"]
+#[must_use = "a builder does nothing until `start` is called"]
 pub struct Builder {
     name: Option<String>,
     replicas: Vec<Listed>,
@@ -275,7 +275,7 @@ impl Builder {
             quorate_etcd::routes(replica.clone(), scheme, &self.etcd, &life.ending, &life.tasks)
         };
         let server = Server::start(replica.clone(), listeners, self.options, etcd);
-        tracing::info!(name = %entry.name, clients = entry.client_address, "the replica has started");
+        tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
         let mut tasks = JoinSet::new();
         if let Some(tls) = tls {
             tasks.spawn(tls.keep_fresh());
@@ -369,7 +369,7 @@ mod tests {
             ),
             (
                 Builder::new().name("a").replicas([listed("a", 1)]),
-                "there is no place for the data",
+                "no data directory is set",
             ),
         ];
         for (builder, want) in cases {

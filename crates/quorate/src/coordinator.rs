@@ -108,13 +108,13 @@ impl Coordinator {
     /// Stops in order: readiness off, leadership handed over while clients are still served and told of it, calls drained,
     /// the clients' port closed, then the replica, whose liveness listener closes last.
     pub async fn shutdown(mut self) {
-        tracing::info!(name = %self.entry.name, "the replica stops");
+        tracing::info!(name = %self.entry.name, "replica stopping");
         self.replica.prepare_stop().await;
         self.server.drain().await;
         self.server.close().await;
         self.replica.stop().await;
         self.tasks.shutdown().await;
-        tracing::info!(name = %self.entry.name, "the replica has stopped");
+        tracing::info!(name = %self.entry.name, "replica stopped");
     }
 }
 

@@ -13,7 +13,7 @@ use quorate_types::{MemberName, NameError};
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// No name was given.
-    #[error("the replica has no name; give it one of those in the list of replicas")]
+    #[error("the replica has no name; give it one of the names in the list of replicas")]
     NoName,
     /// The name is none.
     #[error(transparent)]
@@ -22,7 +22,10 @@ pub enum StartError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// An address in the list has no port that others could dial.
-    #[error("the address {address} of replica {name} has port 0; list the port on which the others reach it")]
+    #[error(
+        "the address {address} of replica {name} has port 0; list the port that the other replicas connect \
+         to"
+    )]
     PortZero {
         /// Whose.
         name: MemberName,
@@ -33,7 +36,7 @@ pub enum StartError {
     #[error(transparent)]
     Leases(#[from] LeasePolicyError),
     /// There is nowhere to put the data.
-    #[error("there is no place for the data; give a data directory")]
+    #[error("no data directory is set; give a data directory")]
     NoStore,
     /// A file for TLS cannot be used.
     #[error(transparent)]
@@ -81,15 +84,18 @@ impl fmt::Display for Port {
 fn listen_text(what: &Port, address: &str, cause: &io::Error) -> String {
     match cause.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "the address {address} (for {what}) is in use; stop the program that has it, or choose another port"
+            "the address {address} (for {what}) is in use; stop the program that uses it, or choose another \
+             port"
         ),
         io::ErrorKind::AddrNotAvailable => format!(
-            "the address {address} (for {what}) is not one of this machine's; bind to one that is, or to 0.0.0.0"
+            "the address {address} (for {what}) does not belong to this machine; bind to a local address, \
+             or to 0.0.0.0"
         ),
         io::ErrorKind::PermissionDenied => format!(
-            "the address {address} (for {what}) may not be listened on; choose a port above 1023, or another user"
+            "no permission to listen on {address} (for {what}); choose a port above 1023, or run as another \
+             user"
         ),
-        _ => format!("the address {address} (for {what}) cannot be listened on; check the host and the port"),
+        _ => format!("cannot listen on {address} (for {what}); check the host and the port"),
     }
 }
 
@@ -114,7 +120,7 @@ mod tests {
             ),
             (
                 listen(io::ErrorKind::AddrNotAvailable),
-                "is not one of this machine's; bind",
+                "does not belong to this machine; bind",
                 true,
             ),
             (

@@ -29,7 +29,7 @@ pub struct LeaderGuard {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NotLeading {
     /// Another term has begun, or this replica has stopped to present itself as the leader.
-    #[error("this replica no longer leads in term {0}")]
+    #[error("this replica is no longer the leader of term {0}")]
     Lost(Term),
     /// No majority confirmed it in time.
     #[error("no majority confirmed the leadership of term {term}: {cause:?}")]

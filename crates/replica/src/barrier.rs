@@ -56,7 +56,7 @@ impl Barrier {
         published: Published,
         follower: Follower,
     ) -> (Self, BarrierTask) {
-        let (waiting, rounds) = rounds(READS_WAITING_MAX, "reads waiting");
+        let (waiting, rounds) = rounds(READS_WAITING_MAX, "too many pending reads");
         let barrier = Self {
             waiting,
             leadership: leadership.clone(),

@@ -93,7 +93,10 @@ pub enum ConfigError {
     )]
     GroupSize(usize),
     /// There is nobody to join.
-    #[error("a replica that joins needs somebody to ask; list it and at least one member of the cluster")]
+    #[error(
+        "a joining replica needs a member to contact; list this replica and at least one member of the \
+         cluster"
+    )]
     NobodyToJoin,
     /// A name stands twice.
     #[error("the replica {0} is listed twice; names must differ")]

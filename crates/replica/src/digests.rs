@@ -119,7 +119,7 @@ pub(crate) async fn compare(
             Verdict::WeDiverged => faults.raise(Fault::Diverged { index }),
             Verdict::SomebodyDiverged => tracing::error!(
                 %index,
-                "the replicas' states differ and no majority agrees; compare `quorate status` of all replicas"
+                "replica states differ and no majority agrees; compare the digests in `quorate status`"
             ),
         }
     }

@@ -36,7 +36,7 @@ impl Ending {
         self.stop.cancel();
         self.tasks.close();
         if timeout(JOIN_TIMEOUT, self.tasks.wait()).await.is_err() {
-            tracing::warn!(tasks = self.tasks.len(), "some tasks did not end in time");
+            tracing::warn!(tasks = self.tasks.len(), "some tasks did not stop in time");
         }
     }
 }

@@ -32,22 +32,22 @@ pub enum Fault {
     },
     /// A majority of the group has another state at this index.
     #[error(
-        "this replica's state differs from that of a majority at index {index}: its memory, disk or binary is faulty; \
-         wipe its data directory and let it join anew"
+        "this replica's state differs from that of a majority at index {index}: its memory, disk or binary \
+         is faulty; wipe its data directory and let it join again"
     )]
     Diverged {
         /// The index of the comparison.
         index: Index,
     },
     /// The consensus stopped.
-    #[error("the consensus stopped: {why}")]
+    #[error("Raft stopped: {why}")]
     Raft {
         /// openraft's words.
         why: String,
     },
     /// The group goes on without this replica.
     #[error(
-        "this replica was removed from its cluster, where it was node {node}, an id that is never used again; leave it \
+        "this replica (node {node}) was removed from its cluster, and node ids are never reused; leave it \
          stopped, or delete its data directory to let it join as a new member"
     )]
     Removed {

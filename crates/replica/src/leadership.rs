@@ -230,7 +230,7 @@ impl LeadershipTask {
         self.metrics.leader_changed(change.reason);
         tracing::info!(
             term = %change.term, leader = %change.node, reason = change.reason.name(), took_ms = change.took.as_secs_f64() * 1e3,
-            "the leader has changed"
+            "leader changed"
         );
     }
 

@@ -99,7 +99,7 @@ impl Metrics {
         let leader_changes = Family::default();
         registry.register(
             "leader_changes",
-            "Changes of leader that this replica saw, by reason",
+            "Leader changes seen by this replica, by reason",
             leader_changes.clone(),
         );
         for reason in [
@@ -116,7 +116,7 @@ impl Metrics {
         let proposals = Family::default();
         registry.register(
             "proposals",
-            "Commands that this replica was asked to propose, by result",
+            "Commands submitted to this replica for proposal, by result",
             proposals.clone(),
         );
         for result in RESULTS {
@@ -126,19 +126,19 @@ impl Metrics {
         let proposal_seconds = Histogram::new(exponential_buckets(0.000_1, 2.0, 17));
         registry.register(
             "proposal_seconds",
-            "From the request to the outcome of a command, on the replica that proposed it",
+            "Time from submitting a command to its result, on the replica that proposed it",
             proposal_seconds.clone(),
         );
         let direct_answers = Counter::default();
         registry.register(
             "direct_answers",
-            "Reads and questions about leases of etcd's clients that came alone, and were confirmed over a direct line",
+            "etcd reads and lease requests confirmed over a direct peer connection instead of in a batch",
             direct_answers.clone(),
         );
         let family = Family::<OutcomeLabel, Counter>::default();
         registry.register(
             "lease_orphans",
-            "Leases of etcd's whose keeper's connection broke, by what became of them",
+            "etcd leases whose holder's connection broke, by outcome",
             family.clone(),
         );
         let orphans = |outcome| family.get_or_create_owned(&OutcomeLabel { outcome });
@@ -154,12 +154,12 @@ impl Metrics {
         };
         registry.register(
             "planning_seconds",
-            "How long this replica, leading, thought about who is to hold which work, each time",
+            "Duration of each planner run while this replica is the leader",
             planning.seconds.clone(),
         );
         registry.register(
             "planned_moves",
-            "Works that changed hands by plans of this replica",
+            "Assignments moved between workers by this replica's planner",
             planning.moves.clone(),
         );
         Self {
@@ -266,7 +266,7 @@ mod tests {
             Gauge::one("term", "The highest term seen", 7.0),
             Gauge {
                 name: "peer_linked",
-                help: "The liveness link to the peer is up",
+                help: "1 if the liveness link to the peer is up, otherwise 0",
                 values: vec![("peer=\"b\"".to_owned(), 1.0)],
             },
         ];

@@ -90,7 +90,7 @@ impl fmt::Display for Profile {
 
 /// A text that names no profile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no profile; choose lan, zone or region")]
+#[error("{0:?} is not a profile; choose lan, zone or region")]
 pub struct UnknownProfile(String);
 
 impl FromStr for Profile {

@@ -45,7 +45,7 @@ const ENOUGH: Enough = Enough {
     writers_min: 30,
 };
 /// What there is too much of when a proposal is refused for load.
-const IN_FLIGHT: &str = "proposals in flight";
+const IN_FLIGHT: &str = "too many proposals in flight";
 /// Batches whose outcomes are awaited at once; a further batch waits, and with it the proposals behind it.
 const BATCHES_IN_FLIGHT_MAX: usize = 256;
 /// While nobody leads, a held proposal looks again at least this often.

@@ -50,7 +50,8 @@ pub enum RecoverError {
     Open(#[from] OpenError),
     /// It never was part of a cluster, or has received nothing.
     #[error(
-        "{path} holds no entries: its replica has received nothing from its cluster; take another replica's directory",
+        "{path} holds no log entries: its replica has received nothing from its cluster; use another \
+         replica's directory",
         path = path.display()
     )]
     Empty {
@@ -58,7 +59,7 @@ pub enum RecoverError {
         path: PathBuf,
     },
     /// It is another replica's.
-    #[error("{path} is the directory of replica {found}, not of {wanted}; name it, or its own replica", path = path.display())]
+    #[error("{path} is the directory of replica {found}, not of {wanted}; correct the name or the directory", path = path.display())]
     OtherName {
         /// The directory.
         path: PathBuf,
@@ -69,7 +70,8 @@ pub enum RecoverError {
     },
     /// Where the replica is reached is not known.
     #[error(
-        "the directory does not say at which addresses replica {name} is reached; give them as a list of one"
+        "the directory does not record the addresses of replica {name}; give them as a replica list with \
+         one entry"
     )]
     NoAddress {
         /// The replica.
@@ -79,7 +81,7 @@ pub enum RecoverError {
     #[error(transparent)]
     Place(OpenError),
     /// The new data could not be written.
-    #[error("the recovered data cannot be written; what was there is untouched")]
+    #[error("the recovered data cannot be written; the existing data is unchanged")]
     Store(#[from] StoreError),
 }
 
@@ -402,10 +404,10 @@ mod tests {
             let opened = Recovery::open(path, &MemberName::new(name).unwrap());
             crate::fault::chain(&opened.expect_err("refused"))
         };
-        assert!(line(&place("none"), "b").contains("holds no data of a replica"));
+        assert!(line(&place("none"), "b").contains("holds no replica data"));
         assert!(!place("none").exists(), "nothing is made");
         std::fs::create_dir(place("empty")).unwrap();
-        assert!(line(&place("empty"), "b").contains("holds no data of a replica"));
+        assert!(line(&place("empty"), "b").contains("holds no replica data"));
         assert_eq!(std::fs::read_dir(place("empty")).unwrap().count(), 0);
         std::fs::write(place("file"), b"mine").unwrap();
         assert!(line(&place("file"), "b").contains("is not a directory"));
@@ -415,7 +417,7 @@ mod tests {
             .unwrap();
         assert!(line(&place("fresh"), "b").contains("is in use by process"));
         fresh.close().await;
-        assert!(line(&place("fresh"), "b").contains("holds no entries"));
+        assert!(line(&place("fresh"), "b").contains("holds no log entries"));
 
         survivor(&place("b")).await;
         assert!(line(&place("b"), "a").contains("is the directory of replica b, not of a"));

@@ -475,11 +475,15 @@ impl Replica {
                     tokio::time::sleep(STAYS_ON).await;
                 }
                 Err(TransferError::NobodyElse) => {
-                    return tracing::info!("no other voter can be reached; stopping as the leader");
+                    return tracing::info!(
+                        "no other voter can be reached; stopping without a leadership transfer"
+                    );
                 }
                 // Somebody else has just taken over.
                 Err(TransferError::NotLeader) => return,
-                Err(error) => return tracing::warn!(%error, "stopping as the leader"),
+                Err(error) => {
+                    return tracing::warn!(%error, "the leadership transfer failed; stopping anyway");
+                }
             }
         }
     }
@@ -494,7 +498,7 @@ impl Replica {
         if let Some(group) = self.inner.formed.group()
             && let Err(error) = group.raft.shutdown().await
         {
-            tracing::warn!(%error, "the consensus did not stop in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         self.inner.work.end().await;
         self.inner.store.close().await;

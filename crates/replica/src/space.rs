@@ -83,16 +83,21 @@ impl Gauged {
             Fill::Full => tracing::warn!(
                 taken_mb,
                 quota_mb,
-                "no room for etcd's keys: puts are refused until old versions are compacted, after keys are deleted if need be, or \
-                 quota_backend_bytes is raised"
+                "etcd keys have reached the memory quota; puts are rejected until you compact old revisions \
+                 (delete keys first if needed) or raise quota_backend_bytes"
             ),
             Fill::Nearly if before == Fill::Room => tracing::warn!(
                 taken_mb,
                 quota_mb,
-                "little room for etcd's keys: compact old versions (auto_compaction_retention does so by itself)"
+                "etcd keys are close to the memory quota; compact old revisions, or set \
+                 auto_compaction_retention"
             ),
             Fill::Nearly | Fill::Room => {
-                tracing::info!(taken_mb, quota_mb, "there is room for etcd's keys again")
+                tracing::info!(
+                    taken_mb,
+                    quota_mb,
+                    "memory used by etcd keys has dropped; puts are accepted"
+                )
             }
         }
     }

@@ -110,7 +110,7 @@ impl Start {
         };
         if let Some(members) = &place.initial {
             begin_log(&*inner.store, members).await.map_err(Fault::Store)?;
-            tracing::info!(cluster = %identity.cluster, "forms a new group");
+            tracing::info!(cluster = %identity.cluster, "forming a new cluster");
         }
         let observed = Observed::new(Arc::clone(&inner.board), silence);
         let digests = Arc::new(Digests::default());

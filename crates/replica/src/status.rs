@@ -221,13 +221,15 @@ impl Replica {
         };
         let leadership = inner.leadership.borrow().clone();
         let Some(leader) = &leadership.leader else {
-            return not_ready("nobody is known to lead".to_owned());
+            return not_ready("no leader is known".to_owned());
         };
         if leadership.is_me && !leadership.serving {
-            return not_ready("leads, and has not committed an entry of its own yet".to_owned());
+            return not_ready(
+                "this replica is the leader but has not committed an entry in its term yet".to_owned(),
+            );
         }
         if group.raft.metrics().borrow_watched().state == ServerState::Learner {
-            return not_ready("a learner, without a vote".to_owned());
+            return not_ready("this replica is a learner and cannot vote".to_owned());
         }
         // Whoever is cut off goes on believing in the leader, and cannot know what it lacks.
         let reign = Reign {
@@ -238,7 +240,7 @@ impl Replica {
         let silence_max = inner.timing.election_max * SILENCE_TIMEOUTS;
         if let Some(silent) = silent.filter(|silent| *silent > silence_max) {
             let silent_ms = silent.as_millis();
-            return not_ready(format!("has not heard from the leader for {silent_ms} ms"));
+            return not_ready(format!("no contact with the leader for {silent_ms} ms"));
         }
         let lag = lag(group);
         if lag > READY_LAG_MAX {
@@ -260,12 +262,12 @@ impl Replica {
             let space = group.published.kv_space();
             gauges.push(Gauge::one(
                 "kv_bytes",
-                "Memory that etcd's keys and their versions take, roughly",
+                "Approximate memory used by etcd keys and their history, in bytes",
                 space.taken_bytes as f64,
             ));
             gauges.push(Gauge::one(
                 "kv_quota_bytes",
-                "What they may take before puts are refused",
+                "Memory that etcd keys and their history may use before puts are rejected, in bytes",
                 space.quota_bytes as f64,
             ));
         }
@@ -355,8 +357,8 @@ fn warn(status: &mut Status) {
     let stretch = status.timing.stretch(way);
     if stretch > STRETCH_WARNING {
         status.warnings.push(format!(
-            "a round trip and a flush take {:.1} ms (99th percentile), which the election timeout of {} ms does not \
-             leave room for: use a quicker disk, or a profile with longer timeouts than {}",
+            "a round trip and a log flush take {:.1} ms (99th percentile), which is too slow for the \
+             election timeout of {} ms; use a faster disk, or a profile with longer timeouts than {}",
             way.as_secs_f64() * 1e3,
             status.timing.election_min.as_millis(),
             status.profile
@@ -364,8 +366,8 @@ fn warn(status: &mut Status) {
     }
     if status.timing != status.profile.timing() {
         status.warnings.push(format!(
-            "the timeouts of profile {} were stretched to an election timeout of {} ms, because a round trip and a flush took \
-             long when this replica started",
+            "the timeouts of profile {} were increased to an election timeout of {} ms, because a round \
+             trip and a log flush were slow when this replica started",
             status.profile,
             status.timing.election_min.as_millis()
         ));
@@ -388,7 +390,7 @@ fn free_works(image: &Image) -> Gauge {
     };
     Gauge {
         name: "free_works",
-        help: "Works that no worker holds, by kind; a hundred thousand stands for more",
+        help: "Assignments that no worker holds, by kind; the count stops at 100000",
         values: WorkKind::ALL.iter().map(free).collect(),
     }
 }
@@ -408,51 +410,59 @@ fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
     vec![
         Gauge::one(
             "is_leader",
-            "This replica leads",
+            "1 if this replica is the leader, otherwise 0",
             flag(status.role == Role::Leader),
         ),
-        Gauge::one("is_ready", "This replica is ready, as /readyz says", flag(ready)),
+        Gauge::one(
+            "is_ready",
+            "1 if this replica is ready, as reported by /readyz, otherwise 0",
+            flag(ready),
+        ),
         Gauge::one(
             "has_leader",
-            "This replica knows a leader",
+            "1 if this replica knows the current leader, otherwise 0",
             flag(status.leadership.leader.is_some()),
         ),
         Gauge::one(
             "term",
-            "The highest term that this replica has seen",
+            "Highest Raft term that this replica has seen",
             status.leadership.term.0 as f64,
         ),
         Gauge::one(
             "log_last_index",
-            "The last entry of the log; -1 for none",
+            "Index of the last log entry; -1 if there is none",
             index(status.last_log),
         ),
         Gauge::one(
             "log_committed_index",
-            "The last entry known to be committed; -1 for none",
+            "Index of the last entry known to be committed; -1 if there is none",
             index(status.committed),
         ),
         Gauge::one(
             "log_applied_index",
-            "The last entry applied; -1 for none",
+            "Index of the last applied entry; -1 if there is none",
             index(status.applied),
         ),
         Gauge::one(
             "log_snapshot_index",
-            "The last entry of the newest snapshot; -1 for none",
+            "Index of the last entry in the newest snapshot; -1 if there is none",
             index(status.snapshot),
         ),
         Gauge::one(
             "log_flush_p50_seconds",
-            "Median of the last log flushes",
+            "Median duration of recent log flushes",
             status.flush_p50.as_secs_f64(),
         ),
         Gauge::one(
             "log_flush_p99_seconds",
-            "99th percentile of the last log flushes",
+            "99th percentile of the duration of recent log flushes",
             status.flush_p99.as_secs_f64(),
         ),
-        Gauge::one("revision", "Revision of the metadata", status.revision.0 as f64),
+        Gauge::one(
+            "revision",
+            "Current revision of the coordinator metadata",
+            status.revision.0 as f64,
+        ),
         Gauge::one(
             "feature_level",
             "The cluster's feature level",
@@ -460,39 +470,47 @@ fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
         ),
         Gauge::one(
             "collections",
-            "Collections in all databases",
+            "Number of collections in all databases",
             status.collections as f64,
         ),
         Gauge::one(
             "partitions",
-            "Partitions of all collections",
+            "Number of partitions in all collections",
             status.partitions as f64,
         ),
-        Gauge::one("sessions", "Live sessions of workers", status.sessions as f64),
-        Gauge::one("watchers", "Watchers at this replica", status.watchers as f64),
+        Gauge::one(
+            "sessions",
+            "Number of live worker sessions",
+            status.sessions as f64,
+        ),
+        Gauge::one(
+            "watchers",
+            "Number of metadata watchers on this replica",
+            status.watchers as f64,
+        ),
         Gauge::one(
             "boots",
-            "How often the data directory was opened",
+            "Number of times the data directory has been opened",
             status.boot_count as f64,
         ),
         Gauge {
             name: "peer_linked",
-            help: "The liveness link to the peer is up",
+            help: "1 if the liveness link to the peer is up, otherwise 0",
             values: peers(|peer| Some(f64::from(u8::from(peer.linked)))),
         },
         Gauge {
             name: "peer_round_trip_seconds",
-            help: "Median round trip on the liveness link to the peer",
+            help: "Median round-trip time on the liveness link to the peer",
             values: peers(|peer| peer.round_trip.map(|took| took.as_secs_f64())),
         },
         Gauge {
             name: "peer_matched_index",
-            help: "On the leader: the last entry that the peer is known to have",
+            help: "Index of the last entry known to be replicated to the peer; reported by the leader only",
             values: peers(|peer| peer.matched.map(|matched| matched.0 as f64)),
         },
         Gauge::one(
             "leader_change_seconds",
-            "How long the last change of leader took, as this replica saw it",
+            "Duration of the last leader change, as seen by this replica",
             status
                 .last_change
                 .as_ref()

@@ -18,11 +18,12 @@ pub enum Unavailable {
     },
     /// The command may or may not be executed; repeat it only with the same request id.
     #[error(
-        "the outcome is not known: the command may or may not have been executed; retry with the same request id"
+        "the outcome is unknown: the command may or may not have been executed; retry with the same request \
+         id"
     )]
     OutcomeUnknown,
     /// Nothing was executed; a limit of this replica was met.
-    #[error("this replica is overloaded ({what}); retry in a moment")]
+    #[error("this replica is overloaded ({what}); retry shortly")]
     Overloaded {
         /// What there is too much of.
         what: &'static str,
@@ -34,7 +35,7 @@ pub enum Unavailable {
         bytes: usize,
     },
     /// Nothing was executed; the deadline passed before this replica could be sure to lead.
-    #[error("the deadline has passed before the answer was certain")]
+    #[error("the deadline passed before the request could be confirmed")]
     TimedOut,
     /// Nothing was executed; this replica is stopping or was stopped by a fault.
     #[error("this replica has stopped; use another one")]
@@ -62,10 +63,10 @@ fn not_leader_text(leader: Option<&Leader>) -> String {
     match leader {
         Some(leader) => {
             format!(
-                "this replica does not lead; node {} does, at {}",
+                "this replica is not the leader; the leader is node {} at {}",
                 leader.node, leader.client_address
             )
         }
-        None => "nobody is known to lead; retry in a moment, or ask another replica".to_owned(),
+        None => "no leader is known; retry shortly, or try another replica".to_owned(),
     }
 }

@@ -47,7 +47,7 @@ pub enum Cancelled {
         floor: Revision,
     },
     /// Watch at another replica.
-    #[error("this replica has stopped; go on watching at another one")]
+    #[error("this replica has stopped; resume the watch on another one")]
     Stopped,
 }
 
@@ -131,7 +131,7 @@ impl Watcher {
             // The image is at or past `next`, and below the floor was told above: this should not be. It may be what a soak saw once (tests/found.md).
             tracing::warn!(
                 next = %self.next, head = %image.revision(), floor = %image.history_floor(), announced = %*self.announced.borrow(),
-                changes = image.counts().history_changes, "a watcher finds nothing where the next change should be"
+                changes = image.counts().history_changes, "a watcher's next revision is missing from the history; cancelling the watch"
             );
             return Err(Cancelled::Compacted {
                 floor: image.revision().next(),

@@ -34,13 +34,13 @@ pub(crate) async fn accept<F>(
         let stream = match accepted {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "could not accept a connection");
                 sleep(PAUSE).await;
                 continue;
             }
         };
         let Ok(seat) = Arc::clone(&seats).try_acquire_owned() else {
-            tracing::debug!(connections_max, "too many connections; a further one is closed");
+            tracing::debug!(connections_max, "too many connections; closed a new one");
             continue;
         };
         let served = serve(stream);

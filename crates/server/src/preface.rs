@@ -41,7 +41,7 @@ pub(crate) async fn expect(mut stream: Stream) -> Option<Greeted> {
     match timeout(GREETING_TIMEOUT, greeting).await {
         Ok(Ok(true)) => Some(Greeted { stream, again: 0 }),
         Ok(Ok(false)) => {
-            tracing::debug!("a connection that does not speak HTTP/2 is closed");
+            tracing::debug!("closed a connection that does not use HTTP/2");
             None
         }
         Ok(Err(_)) | Err(_) => None,

@@ -163,7 +163,7 @@ impl Server {
         {
             tracing::info!(
                 tasks = self.clients.len(),
-                "some clients' calls did not end in time"
+                "some client requests did not finish within the drain timeout"
             );
         }
     }
@@ -181,7 +181,7 @@ impl Server {
         };
         if timeout(JOIN_TIMEOUT, ended).await.is_err() {
             let tasks = self.clients.len() + self.tasks.len();
-            tracing::warn!(tasks, "some tasks of the server did not end in time");
+            tracing::warn!(tasks, "some server tasks did not stop in time");
         }
     }
 }
@@ -271,7 +271,7 @@ impl Connections {
         let is_ending = self.draining.is_cancelled();
         served.ended(judge(sight.met(), (&ended).into(), is_ending));
         if let Err(error) = ended {
-            tracing::debug!(%error, "a client's connection broke");
+            tracing::debug!(%error, "a client connection broke");
         }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn malformed(malformed: Malformed) -> Status {
 pub(crate) fn number_used() -> Status {
     malformed(Malformed::new(
         "request.sequence",
-        "was used for another kind of write before; a number is repeated only to retry the very same write",
+        "was already used for another kind of write; reuse a sequence number only to retry the same write",
     ))
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn unavailable(unavailable: &Unavailable) -> Status {
 pub(crate) fn redirect(leadership: &Leadership) -> Option<Status> {
     let hint = leader_elsewhere(leadership)?;
     let message = format!(
-        "this replica does not lead; node {} does, at {}",
+        "this replica is not the leader; the leader is node {} at {}",
         hint.node_id, hint.address
     );
     Some(not_leader(message, Some(hint)))
@@ -196,7 +196,7 @@ pub(crate) fn member_outcome_unknown() -> Status {
 pub(crate) fn unreadable(status: &Status) -> Option<Status> {
     let why = match status.code() {
         Code::OutOfRange => format!("is larger than {REQUEST_BYTES_MAX} bytes; send less at once"),
-        Code::Internal => format!("cannot be read: {}", status.message()),
+        Code::Internal => format!("cannot be decoded: {}", status.message()),
         _ => return None,
     };
     Some(malformed(Malformed::new("request", why)))

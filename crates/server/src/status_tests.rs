@@ -561,7 +561,7 @@ fn timestamps_that_are_not_given_out_say_why() {
         (
             NoTimestamps::Refused(Refusal::FeatureLevel { needs: 5, has: 4 }),
             "FEATURE_LEVEL",
-            "this needs feature level 5",
+            "this request needs feature level 5",
         ),
     ];
     for (why, reason, message) in cases {

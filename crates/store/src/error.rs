@@ -30,8 +30,8 @@ impl Fault {
             )
         } else {
             format!(
-                "the disk failed while {doing} in {}: what it holds is no longer known, so the replica stops; check \
-                 the disk and start the replica again",
+                "the disk failed while {doing} in {}: its contents can no longer be trusted, so the replica \
+                 stops; check the disk and start the replica again",
                 path.display()
             )
         };
@@ -68,7 +68,7 @@ pub enum StoreError {
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     /// The directory belongs to another replica.
-    #[error("the data directory belongs to {existing}, it cannot become that of {wanted}")]
+    #[error("the data directory belongs to {existing} and cannot be reassigned to {wanted}")]
     IdentityTaken {
         /// Whose it is.
         existing: Box<Identity>,
@@ -76,7 +76,7 @@ pub enum StoreError {
         wanted: Box<Identity>,
     },
     /// The identity names another directory than this one.
-    #[error("the identity is for the data directory {named}, this one is {is}")]
+    #[error("the identity is for data directory {named}, but this directory is {is}")]
     OtherDirectory {
         /// The directory that it names.
         named: Incarnation,
@@ -84,7 +84,7 @@ pub enum StoreError {
         is: Incarnation,
     },
     /// A membership is larger than [`MEMBERSHIP_BYTES_MAX`](crate::limits::MEMBERSHIP_BYTES_MAX).
-    #[error("a membership of {bytes} bytes is too large, at most {max} are kept", max = crate::limits::MEMBERSHIP_BYTES_MAX)]
+    #[error("a membership of {bytes} bytes is too large; the limit is {max}", max = crate::limits::MEMBERSHIP_BYTES_MAX)]
     MembershipTooLarge {
         /// Its size.
         bytes: usize,
@@ -111,7 +111,7 @@ pub enum SnapshotError {
         announced: u64,
     },
     /// The transfer was finished before all bytes had arrived.
-    #[error("a snapshot of {announced} bytes was finished after {arrived}")]
+    #[error("a snapshot of {announced} bytes ended after {arrived} bytes")]
     Incomplete {
         /// What arrived.
         arrived: u64,
@@ -128,7 +128,8 @@ pub enum SnapshotError {
     },
     /// It was written by a newer version.
     #[error(
-        "the snapshot has format {found}, this version reads up to {supported}; upgrade this replica first"
+        "the snapshot has format {found}, but this version reads up to {supported}; upgrade this replica \
+         first"
     )]
     NewerFormat {
         /// Its format.
@@ -197,7 +198,7 @@ pub enum OpenError {
         pid: Option<u32>,
     },
     /// It was written by a newer version.
-    #[error("{path} has format {found}, this version reads up to {supported}; start the newer version again", path = path.display())]
+    #[error("{path} has format {found}, but this version reads up to {supported}; start the newer version again", path = path.display())]
     NewerFormat {
         /// The file.
         path: PathBuf,
@@ -207,7 +208,7 @@ pub enum OpenError {
         supported: u64,
     },
     /// The file that names the directory is damaged.
-    #[error("{path} is damaged ({what}); move it away to have it written again from facts.sled, or restore it", path = path.display())]
+    #[error("{path} is damaged ({what}); move it away so that it is rebuilt from facts.sled, or restore it", path = path.display())]
     IdentityDamaged {
         /// The file.
         path: PathBuf,
@@ -225,7 +226,7 @@ pub enum OpenError {
         facts: Box<Identity>,
     },
     /// Data without an identity.
-    #[error("{path} holds a log but neither IDENTITY nor facts.sled says whose; restore them, or wipe the directory and let the replica join again", path = path.display())]
+    #[error("{path} holds a log, but neither IDENTITY nor facts.sled identifies its replica; restore them, or wipe the directory and let the replica join again", path = path.display())]
     IdentityMissing {
         /// The directory.
         path: PathBuf,
@@ -251,7 +252,7 @@ pub enum OpenError {
         needs: Position,
     },
     /// A directory that has to be empty is not.
-    #[error("{path} is not empty: it holds {found}; name an empty directory, or one that is not there yet", path = path.display())]
+    #[error("{path} is not empty: it holds {found}; give an empty directory, or one that does not exist yet", path = path.display())]
     NotEmpty {
         /// The directory.
         path: PathBuf,
@@ -259,19 +260,19 @@ pub enum OpenError {
         found: String,
     },
     /// There is no data of a replica.
-    #[error("{path} holds no data of a replica; name the data directory of one", path = path.display())]
+    #[error("{path} holds no replica data; give the data directory of a replica", path = path.display())]
     NoData {
         /// The directory.
         path: PathBuf,
     },
     /// A directory was being filled from a backup when that ended.
-    #[error("{path} was being restored when that broke off; run the same `quorate snapshot restore` again", path = path.display())]
+    #[error("a restore into {path} was interrupted; run the same `quorate snapshot restore` again", path = path.display())]
     HalfRestored {
         /// The directory.
         path: PathBuf,
     },
     /// What is to take the place of a directory is complete, but not all of it is in place.
-    #[error("what takes the place of {path} is complete, but could not be moved in yet; mend what is named and start the replica, which goes on", path = path.display())]
+    #[error("the replacement for {path} is complete but could not be moved into place; fix the cause and start the replica, which finishes the move", path = path.display())]
     HalfReplaced {
         /// The directory.
         path: PathBuf,

@@ -80,7 +80,7 @@ impl IdentityFile {
 
         let mut lines = body.lines();
         if lines.next() != Some(TITLE) {
-            return Err(Damaged("its first line is not ours"));
+            return Err(Damaged("its first line is not the Quorate header"));
         }
         let mut field = |name: &'static str, missing: &'static str| {
             let value = lines
@@ -98,7 +98,7 @@ impl IdentityFile {
         let incarnation = field("incarnation", "the incarnation is missing")?;
         let incarnation = incarnation
             .parse()
-            .map_err(|_| Damaged("the incarnation is no id"))?;
+            .map_err(|_| Damaged("the incarnation is not a valid id"))?;
         let identity = if body.lines().count() > 4 {
             let (cluster, node) = (
                 field("cluster", "the cluster is missing")?,
@@ -106,23 +106,27 @@ impl IdentityFile {
             );
             let name = field("name", "the name is missing")?;
             Some(Identity {
-                cluster: cluster.parse().map_err(|_| Damaged("the cluster is no id"))?,
+                cluster: cluster
+                    .parse()
+                    .map_err(|_| Damaged("the cluster is not a valid id"))?,
                 node: NodeId(node.parse().map_err(|_| Damaged("the node is not a number"))?),
                 incarnation,
-                name: MemberName::new(name).map_err(|_| Damaged("the name is none"))?,
+                name: MemberName::new(name).map_err(|_| Damaged("the name is not valid"))?,
             })
         } else {
             None
         };
-        let boots = field("boots", "the boots are missing")?;
-        let boots = boots.parse().map_err(|_| Damaged("the boots are not a number"))?;
+        let boots = field("boots", "the boot count is missing")?;
+        let boots = boots
+            .parse()
+            .map_err(|_| Damaged("the boot count is not a number"))?;
         match lines.next() {
             None => Ok(Self {
                 incarnation,
                 identity,
                 boots,
             }),
-            Some(_) => Err(Damaged("it has a line too many")),
+            Some(_) => Err(Damaged("it has an extra line")),
         }
     }
 }

@@ -144,7 +144,7 @@ impl Intake {
             let bytes = write.as_ref().map_or(0, Write::bytes);
             if state.queue_bytes.saturating_add(bytes) > QUEUE_BYTES_HARD && state.queue_bytes > 0 {
                 return Err(format!(
-                    "{} bytes of writes wait for the disk and more came",
+                    "more writes arrived while {} bytes were already waiting for the disk",
                     state.queue_bytes
                 ));
             }

@@ -453,7 +453,7 @@ async fn an_inbox_refuses_what_does_not_fit(place: Place) {
     }
     assert_eq!(inbox.offset(), 10, "the inbox stays usable");
     let error = inbox.finish().await.unwrap_err();
-    assert!(error.to_string().contains("was finished after 10"), "{error}");
+    assert!(error.to_string().contains("ended after 10 bytes"), "{error}");
     append(&store, entries(1, 0..1)).await.unwrap();
 }
 

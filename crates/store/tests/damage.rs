@@ -135,7 +135,7 @@ async fn an_entry_that_decays_while_the_store_runs_is_a_fault() {
     flip(first, 300);
     let error = store.read(0, 40, usize::MAX).await.unwrap_err();
     assert!(matches!(error, StoreError::Fault(_)));
-    assert!(error.to_string().contains("does not read back"), "{error}");
+    assert!(error.to_string().contains("cannot be read near index"), "{error}");
     assert!(append(&store, entries(1, 40..41)).await.is_err());
     assert!(store.fault().borrow().is_some());
 }
@@ -210,7 +210,7 @@ async fn a_damaged_snapshot_is_refused_when_the_log_ends_before_it() {
     fs::remove_file(&snapshot).unwrap();
     refused(
         dir.path(),
-        &["the snapshot 1-1-90-", "is gone", "all entries up to 1-1-90"],
+        &["the snapshot 1-1-90-", "is missing", "all entries up to 1-1-90"],
     )
     .await;
 }
@@ -316,7 +316,11 @@ async fn data_without_any_identity_are_refused() {
     let dir = sample(None).await;
     fs::remove_file(dir.path().join("IDENTITY")).unwrap();
     fs::remove_dir_all(dir.path().join("facts.sled")).unwrap();
-    refused(dir.path(), &["neither IDENTITY nor facts.sled says whose"]).await;
+    refused(
+        dir.path(),
+        &["neither IDENTITY nor facts.sled identifies its replica"],
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -330,7 +334,7 @@ async fn newer_formats_are_told_apart_from_damage() {
     fs::write(&path, format!("{body}crc32 {crc:08x}\n")).unwrap();
     refused(
         dir.path(),
-        &["IDENTITY has format 2, this version reads up to 1; start the newer version"],
+        &["IDENTITY has format 2, but this version reads up to 1; start the newer version"],
     )
     .await;
     fs::write(&path, text).unwrap();

@@ -59,7 +59,7 @@ pub struct ParseIdError;
 
 impl fmt::Display for ParseIdError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an id is 32 hexadecimal digits")
+        f.write_str("an id must be 32 hexadecimal digits")
     }
 }
 

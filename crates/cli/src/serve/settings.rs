@@ -455,7 +455,7 @@ mod tests {
                     profile: text("LAN"),
                     ..listing()
                 },
-                "profile: \"LAN\" is no profile",
+                "profile: \"LAN\" is not a profile",
             ),
             (
                 Arguments {

@@ -55,7 +55,7 @@ async fn the_life_of_an_index() {
         (index(&["create", "--field", "no"]), "REASON_INVALID_INDEX"),
         (
             index(&["create", "--field", "vec", "--type", "hnsw"]),
-            "index_type is none of AUTOINDEX",
+            "index_type is not one of AUTOINDEX",
         ),
         (index(&["alter", "vec", "--set", "M=8"]), "REASON_INVALID_INDEX"),
         (index(&["describe", "no"]), "REASON_INDEX_NOT_FOUND"),

@@ -83,8 +83,8 @@ async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() 
         ("truncated", whole[..whole.len() - 1].to_vec(), "ends too early"),
         ("cut at its head", whole[..10].to_vec(), "ends too early"),
         ("flipped", flipped, "does not match"),
-        ("longer", [&whole[..], b"x"].concat(), "goes on after its end"),
-        ("foreign", identity, "it is not a snapshot of quorate"),
+        ("longer", [&whole[..], b"x"].concat(), "has trailing bytes"),
+        ("foreign", identity, "it is not a Quorate snapshot"),
     ];
     let bad = place("bad.snap");
     let target = place("target");
@@ -192,13 +192,13 @@ fn what_cannot_be_recovered_is_told() {
             "nothing there",
             recover(text(&none), &[force, "--yes"]),
             1,
-            "holds no data of a replica",
+            "holds no replica data",
         ),
         (
             "empty",
             recover(text(&empty), &[force, "--yes"]),
             1,
-            "holds no data of a replica",
+            "holds no replica data",
         ),
         (
             "a file",

@@ -78,7 +78,7 @@ async fn a_cluster_over_tls_survives_its_leader_and_answers_those_who_are_known(
     let short = ["--seeds", &seeds, "--deadline-ms", "1000"];
     let with_ca = ["--tls-ca", shown(&ca)];
     let cases = [
-        (vec![], "speaks TLS and this side does not; give the CA"),
+        (vec![], "uses TLS but this client does not; give the CA"),
         (with_ca.to_vec(), "asks for a certificate, and none was given"),
     ];
     for (flags, want) in cases {

@@ -94,7 +94,7 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
 
     let absent = house.refused(&["workers", "drain", "nobody"]);
     assert!(
-        absent.contains("no live worker that takes work is called nobody"),
+        absent.contains("no live worker that accepts assignments is named nobody"),
         "{absent}"
     );
     let absent = house.refused(&["explain", "books", "--segment", "77"]);

@@ -240,8 +240,10 @@ impl<N: Node> Contests<N> {
         };
         match timeout(GIVE_UP_WITHIN, giving_up).await {
             Ok(Ok(())) => {}
-            Ok(Err(status)) => tracing::debug!(%status, "a place in a queue stays until its lease ends"),
-            Err(_) => tracing::debug!("a place in a queue stays until its lease ends: nobody leads"),
+            Ok(Err(status)) => {
+                tracing::debug!(%status, "could not delete a waiter's key; it stays until its lease ends")
+            }
+            Err(_) => tracing::debug!("timed out deleting a waiter's key; it stays until its lease ends"),
         }
     }
 

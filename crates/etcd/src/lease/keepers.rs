@@ -183,7 +183,8 @@ impl<N: Node> Keepers<N> {
                 tracing::warn!(
                     connections = gone.len(),
                     leases,
-                    "connections that keep leases broke all at once, as when a proxy dies: the leases are left to their time to live"
+                    "many keepalive connections broke at once, as when a proxy fails; their leases will \
+                     expire by TTL instead of being revoked early"
                 );
                 spared += leases;
                 continue;

@@ -55,24 +55,25 @@ impl std::fmt::Display for LeasePolicyError {
         match self {
             Self::OrphanGrace(grace) if *grace < ORPHAN_GRACE_MIN => write!(
                 f,
-                "lease.orphan_grace: {} ms is too short; give off, or at least {min} ms: etcd's Go client waits 500 ms before it \
-                 opens its keepalive again",
+                "lease.orphan_grace: {} ms is too short; set it to off, or to at least {min} ms, because \
+                 etcd's Go client waits 500 ms before it reopens its keepalive stream",
                 grace.as_millis()
             ),
             Self::OrphanGrace(grace) => write!(
                 f,
-                "lease.orphan_grace: {} s is too long; give off, or at most {max} s",
+                "lease.orphan_grace: {} s is too long; set it to off, or to at most {max} s",
                 grace.as_secs()
             ),
             Self::SilentAfter(after) => write!(
                 f,
-                "lease.silent_after: {} ms is out of range; give {} s to {max} s",
+                "lease.silent_after: {} ms is out of range; use {} s to {max} s",
                 after.as_millis(),
                 SILENT_AFTER_MIN.as_secs()
             ),
             Self::TtlMax(ttl_s) => write!(
                 f,
-                "lease.ttl_max_s: {ttl_s} is out of range; give {LEASE_TTL_S_MIN} to {KV_LEASE_TTL_S_MAX}, or leave it out"
+                "lease.ttl_max_s: {ttl_s} is out of range; use {LEASE_TTL_S_MIN} to {KV_LEASE_TTL_S_MAX}, \
+                 or leave it unset"
             ),
         }
     }
@@ -130,7 +131,7 @@ mod tests {
                 "too short",
                 grace(799),
                 Some(
-                    "lease.orphan_grace: 799 ms is too short; give off, or at least 800 ms: etcd's Go client waits 500 ms",
+                    "lease.orphan_grace: 799 ms is too short; set it to off, or to at least 800 ms, because etcd's Go client waits 500 ms",
                 ),
             ),
             (
@@ -147,13 +148,13 @@ mod tests {
             (
                 "too short a silence",
                 silent(999),
-                Some("lease.silent_after: 999 ms is out of range; give 1 s to 600 s"),
+                Some("lease.silent_after: 999 ms is out of range; use 1 s to 600 s"),
             ),
             ("the shortest time to live", capped(2), None),
             (
                 "shorter than any",
                 capped(1),
-                Some("lease.ttl_max_s: 1 is out of range; give 2 to"),
+                Some("lease.ttl_max_s: 1 is out of range; use 2 to"),
             ),
             ("none", capped(0), Some("lease.ttl_max_s: 0 is out of range")),
         ];

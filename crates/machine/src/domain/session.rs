@@ -381,7 +381,7 @@ mod tests {
         let one = || vec![open_session("q1")];
         let two = || vec![open_session("q1"), open_session("q1")];
         let over =
-            "session 2 with epoch 1 is over: it expired, was closed, or another took over; open a new one";
+            "session 2 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one";
         check(vec![
             (
                 "the first",
@@ -469,13 +469,13 @@ mod tests {
                 "a space",
                 vec![],
                 open_with(|o| o.worker.zone = "zone a".into()),
-                "the parameter worker.zone may hold only visible ASCII characters, no spaces",
+                "the parameter worker.zone may contain only visible ASCII characters, no spaces",
             ),
             (
                 "a control character",
                 vec![],
                 open_with(|o| o.worker.resource_group = "a\n".into()),
-                "the parameter worker.resource_group may hold only visible ASCII characters, no spaces",
+                "the parameter worker.resource_group may contain only visible ASCII characters, no spaces",
             ),
             (
                 "no address",

@@ -70,7 +70,7 @@ mod tests {
         let reserve = |until_ms| Command::ReserveTimestamps { until_ms };
         assert_eq!(
             words(log.apply(&reserve(5))),
-            "this needs feature level 5, and the cluster is at 1"
+            "this request needs feature level 5, but the cluster is at 1"
         );
         assert!(log.apply(&Command::RaiseFeatureLevel { level: WORK }).is_ok());
         assert_eq!(log.machine.image().timestamp_bound_ms(), 0);

@@ -6,13 +6,13 @@ codes! {
     /// Why an index is none.
     IndexRule {
         NoField = 1 => "the collection has no such field",
-        FieldType = 2 => "an index of this type is not for this field",
-        Metric = 3 => "this metric does not go with this index type and field",
+        FieldType = 2 => "this index type does not support this field",
+        Metric = 3 => "this metric is not supported for this index type and field",
         OddDimension = 4 => "an index of this type needs an even dimension",
         UnknownParameter = 10 => "an index of this type has no such parameter",
         MissingParameter = 11 => "an index of this type needs this parameter",
         Divisor = 12 => "it must divide the dimension of the vector",
-        Fixed = 13 => "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it anew",
+        Fixed = 13 => "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it again",
         JsonType = 14 => "it must be BOOL, DOUBLE or VARCHAR",
         SparseAlgorithm = 15 => "it must be DAAT_MAXSCORE, DAAT_WAND or TAAT_NAIVE",
     }
@@ -21,7 +21,7 @@ codes! {
 codes! {
     /// How an index is in the way of another.
     IndexConflict {
-        NameTaken = 1 => "another index has the name; choose another",
-        FieldTaken = 2 => "its field has another index already; drop that one first",
+        NameTaken = 1 => "another index already has this name; choose another",
+        FieldTaken = 2 => "its field already has another index; drop that one first",
     }
 }

@@ -54,7 +54,7 @@ pub enum Refusal {
 
     #[error("there is no database {name:?}")]
     DatabaseNotFound { name: String },
-    #[error("there is a database {name:?} already")]
+    #[error("database {name:?} already exists")]
     DatabaseExists { name: String },
     #[error("the database {name:?} still has collections; drop or move them first")]
     DatabaseNotEmpty { name: String },
@@ -67,7 +67,7 @@ pub enum Refusal {
     CollectionNotFound { database: String, name: String },
     #[error("there is no collection with id {id}")]
     CollectionIdNotFound { id: CollectionId },
-    #[error("there is a collection {name:?} in database {database:?} already, and it is not the same")]
+    #[error("collection {name:?} already exists in database {database:?} with a different definition")]
     CollectionExists { database: String, name: String },
     #[error("there are {COLLECTIONS_MAX} collections, which is the limit; drop one first")]
     CollectionLimit,
@@ -92,8 +92,8 @@ pub enum Refusal {
     },
     /// The limit on shards times partitions.
     #[error(
-        "shards times partitions of all collections would pass {GENERAL_CAPACITY_MAX}, which is the limit; drop some \
-         first or use fewer"
+        "the sum of shards times partitions over all collections would exceed the limit of \
+         {GENERAL_CAPACITY_MAX}; drop some first or use fewer"
     )]
     CapacityLimit,
 
@@ -107,7 +107,7 @@ pub enum Refusal {
         name: String,
         collection: String,
     },
-    #[error("a collection in database {database:?} has the name {name:?}; choose another alias")]
+    #[error("a collection in database {database:?} is already named {name:?}; choose another alias")]
     AliasCollectionConflict { database: String, name: String },
     #[error(
         "collection {collection:?} has {ALIASES_PER_COLLECTION_MAX} aliases, which is the limit; drop one first"
@@ -117,38 +117,44 @@ pub enum Refusal {
     #[error("there is no session {session} with epoch {epoch}")]
     SessionNotFound { session: LeaseId, epoch: Epoch },
     #[error(
-        "session {session} with epoch {epoch} is over: it expired, was closed, or another took over; open a new one"
+        "session {session} with epoch {epoch} has ended: it expired, was closed, or was replaced; open a \
+         new one"
     )]
     SessionFenced { session: LeaseId, epoch: Epoch },
     #[error(
-        "there are as many sessions as there may be ({SESSIONS_MAX}, half of it before feature level 5); close one first"
+        "the session limit is reached ({SESSIONS_MAX}, or half of that below feature level 5); close one \
+         first"
     )]
     SessionLimit,
 
     #[error(
-        "client {client} is not registered, or was evicted: whether the request was executed earlier cannot be told; \
-         register under a new random id"
+        "client {client} is not registered, or was evicted, so it is unknown whether the request was \
+         executed earlier; register with a new random id"
     )]
     ClientUnknown { client: ClientId },
     #[error(
-        "request {sequence} lies below the floor {floor} that its client has acknowledged; its answer is forgotten"
+        "request {sequence} is below the floor {floor} that its client has acknowledged; its cached result \
+         was discarded"
     )]
     RequestForgotten { sequence: u64, floor: u64 },
     #[error(
-        "client has {CLIENT_ANSWERS_MAX} unacknowledged answers, which is the limit; nothing was executed: raise the \
-         floor and send the request again"
+        "the client has {CLIENT_ANSWERS_MAX} unacknowledged results, which is the limit; nothing was \
+         executed: raise the floor and send the request again"
     )]
     ClientAnswersLimit,
-    #[error("there are far more than {CLIENTS_MAX} clients; register again when some were evicted")]
+    #[error(
+        "there are far more than {CLIENTS_MAX} clients; register again after idle ones have been evicted"
+    )]
     ClientLimit,
 
-    #[error("there is no worker {id} that takes work; its session may have ended")]
+    #[error("there is no worker {id} that accepts assignments; its session may have ended")]
     WorkerNotFound { id: WorkerId },
 
     #[error("the collection {collection:?} is not loaded; load it first")]
     CollectionNotLoaded { collection: String },
     #[error(
-        "of collection {collection:?}, {replicas} replicas are in the resource group {resource_group:?}; ask for no more"
+        "collection {collection:?} has only {replicas} replicas in the resource group {resource_group:?}; \
+         request at most that many"
     )]
     ReplicasTooFew {
         collection: String,
@@ -159,7 +165,7 @@ pub enum Refusal {
     ReplicaNotFound { collection: String, id: QueryReplicaId },
     #[error("there is no resource group {name:?}")]
     ResourceGroupNotFound { name: String },
-    #[error("there is a resource group {name:?} already")]
+    #[error("resource group {name:?} already exists")]
     ResourceGroupExists { name: String },
     #[error("the resource group {name:?} still has nodes or replicas; transfer them first")]
     ResourceGroupNotEmpty { name: String },
@@ -170,13 +176,11 @@ pub enum Refusal {
     #[error("there is no query node {name:?} with a live session")]
     QueryNodeNotFound { name: String },
     #[error(
-        "{TRANSFERRED_NODES_MAX} nodes are in another resource group than they say, which is the limit; transfer one back \
-         first, or let nodes name their group"
+        "{TRANSFERRED_NODES_MAX} nodes have been transferred out of the resource group that they declare, \
+         which is the limit; transfer one back first, or have the nodes declare their new group"
     )]
     TransferredNodeLimit,
-    #[error(
-        "there is no segment {segment} in collection {collection}; if it was dropped, it is forgotten by now"
-    )]
+    #[error("there is no segment {segment} in collection {collection}; it may have been dropped and purged")]
     SegmentNotFound {
         collection: CollectionId,
         segment: SegmentId,
@@ -184,7 +188,8 @@ pub enum Refusal {
     #[error("collection {collection} has no shard {shard}")]
     ChannelNotFound { collection: CollectionId, shard: u32 },
     #[error(
-        "the worker does not consume the channel of shard {shard} of collection {collection}; let go of it"
+        "the worker is not assigned the channel of shard {shard} of collection {collection}; stop consuming \
+         it"
     )]
     ChannelNotHeld { collection: CollectionId, shard: u32 },
     #[error("segment {segment} is {is}, so it cannot become {wanted}")]
@@ -193,16 +198,22 @@ pub enum Refusal {
         is: SegmentState,
         wanted: SegmentState,
     },
-    #[error("rows that were promised room in segment {segment} may come until {until} ms; flush it then")]
+    #[error(
+        "segment {segment} has row allocations that are valid until {until} (Unix time in milliseconds); \
+         flush it after that"
+    )]
     SegmentAssigned { segment: SegmentId, until: LogTime },
     #[error(
-        "segment {segment} has all rows up to timestamp {checkpoint} already; go on after it, and never add rows to a \
-         flushed segment"
+        "segment {segment} already has all rows up to timestamp {checkpoint}; continue after that \
+         timestamp, and never add rows to a flushed segment"
     )]
     SegmentBehind { segment: SegmentId, checkpoint: u64 },
-    #[error("segment {segment} has changed since the compaction read it, or is no more; plan it again")]
+    #[error(
+        "segment {segment} has changed since the compaction read it, or no longer exists; plan the \
+         compaction again"
+    )]
     SegmentChanged { segment: SegmentId },
-    #[error("there is a segment {segment} already; allocate a new id")]
+    #[error("segment {segment} already exists; allocate a new id")]
     SegmentExists { segment: SegmentId },
     #[error("segment {segment} has {BINLOGS_PER_SEGMENT_MAX} binlogs, which is the limit; compact it first")]
     SegmentBinlogLimit { segment: SegmentId },
@@ -218,13 +229,13 @@ pub enum Refusal {
         why: IndexConflict,
     },
 
-    #[error("this needs feature level {needs}, and the cluster is at {has}")]
+    #[error("this request needs feature level {needs}, but the cluster is at {has}")]
     FeatureLevel { needs: u32, has: u32 },
 
     #[error("the revision is compacted; the oldest that can be read is {floor}")]
     KvCompacted { floor: u64 },
 
-    #[error("revision {revision} is a future one; read without a revision to get the present one")]
+    #[error("revision {revision} is in the future; read without a revision to get the current one")]
     KvFutureRevision { revision: u64 },
 
     #[error("the key does not exist, so there is nothing to keep; put it with a value and a lease")]
@@ -233,7 +244,7 @@ pub enum Refusal {
     #[error("there is no lease {lease:016x}; grant it first")]
     KvLeaseNotFound { lease: i64 },
 
-    #[error("there is a lease {lease:016x} already; choose another id, or let the server choose")]
+    #[error("lease {lease:016x} already exists; choose another id, or let the server choose")]
     KvLeaseExists { lease: i64 },
 
     #[error("there are {KV_LEASES_MAX} leases, which is the limit; revoke some first")]
@@ -302,7 +313,7 @@ mod tests {
             (
                 Refusal::shape("page.token", ShapeRule::Token),
                 1100,
-                "the parameter page.token is not a token of this listing; start again without one",
+                "the parameter page.token is not a page token of this listing; start again without one",
             ),
             (
                 Refusal::CollectionAliasConflict {

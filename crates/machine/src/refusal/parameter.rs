@@ -30,18 +30,18 @@ codes! {
     /// A rule without numbers.
     ShapeRule {
         Empty = 1 => "is empty",
-        Characters = 2 => "may hold only visible ASCII characters, no spaces",
+        Characters = 2 => "may contain only visible ASCII characters, no spaces",
         Address = 3 => "is not host:port",
         SetAndRemoved = 4 => "is both set and removed; do one of them",
         Boolean = 5 => "is neither true nor false",
         Integer = 6 => "is not a whole number in range",
         OnlyWithPartitionKey = 7 => "needs a schema with a partition key",
-        Unchanged = 8 => "is the name that it has already",
-        Token = 9 => "is not a token of this listing; start again without one",
-        AboveSequence = 10 => "lies above the request's own sequence",
-        NotTogether = 20 => "are not all of one partition and one shard",
+        Unchanged = 8 => "is the same as the current name",
+        Token = 9 => "is not a page token of this listing; start again without one",
+        AboveSequence = 10 => "is greater than the request's own sequence",
+        NotTogether = 20 => "are not all in the same partition and shard",
         MoreRows = 21 => "have more rows than the inputs",
-        NeverGiven = 22 => "was never given out; allocate ids first",
+        NeverGiven = 22 => "was never allocated; allocate ids first",
         NamedTwice = 23 => "are named twice",
     }
 }

@@ -42,16 +42,19 @@ pub enum RestoreError<E> {
         what: &'static str,
     },
     /// The stream ended before its trailer.
-    #[error("the snapshot ends after {records} records without a trailer: it was cut")]
+    #[error("the snapshot is truncated: it ends after {records} records without a trailer")]
     Cut {
         /// Records that were there.
         records: u64,
     },
     /// The records are not those that the trailer sums up.
-    #[error("the records of the snapshot are not those that were written: some are lost, moved or damaged")]
+    #[error("the snapshot's records do not match its trailer: some are missing, reordered or damaged")]
     Sum,
     /// The records are whole, yet the state is not the one that was written.
-    #[error("the snapshot restores to digest {restored:032x}, it was written at {written:032x}")]
+    #[error(
+        "the restored state has digest {restored:032x}, but the snapshot was written with digest \
+         {written:032x}"
+    )]
     Digest {
         /// The digest in the trailer.
         written: u128,
@@ -60,15 +63,15 @@ pub enum RestoreError<E> {
     },
     /// The cluster's feature level is above what this build knows.
     #[error(
-        "the snapshot is of feature level {needs}, this build knows {FEATURE_LEVEL_MAX}: install the release that the \
-         other replicas run"
+        "the snapshot needs feature level {needs}, but this build supports up to {FEATURE_LEVEL_MAX}; \
+         install the release that the other replicas run"
     )]
     FeatureLevel {
         /// The snapshot's level.
         needs: u32,
     },
     /// The rows do not fit together.
-    #[error("the rows of the snapshot do not fit together")]
+    #[error("the rows of the snapshot are inconsistent")]
     Damage(#[source] Damage),
 }
 
@@ -244,7 +247,7 @@ impl Reader {
     fn take_client(&mut self, stored: &v1::StoredClient) -> Result<(), &'static str> {
         let id = client_id(&stored.client)?;
         if self.last_client.is_some_and(|last| last >= id) {
-            return Err("a client that is not above the one before");
+            return Err("a client that is out of order");
         }
         self.last_client = Some(id);
         self.clients
@@ -256,14 +259,14 @@ impl Reader {
     fn take_answer(&mut self, stored: v1::StoredAnswer) -> Result<(), &'static str> {
         let place = (client_id(&stored.client)?, stored.sequence);
         if self.last_answer.is_some_and(|last| last >= place) {
-            return Err("an answer that is not above the one before");
+            return Err("a cached result that is out of order");
         }
         self.last_answer = Some(place);
         if answer::decode(&stored.answer).is_none() {
-            return Err("an answer that this build does not know");
+            return Err("a cached result that this build does not know");
         }
         if !self.clients.insert_answer(place.0, place.1, stored.answer) {
-            return Err("an answer to a client that is not there");
+            return Err("a cached result for an unknown client");
         }
         self.sum.answers += 1;
         Ok(())
@@ -351,7 +354,7 @@ impl<S: Shelf> Space<S> {
             let row = stored.row.ok_or("a key without a row")?;
             let ascends = self.rows.ends_before(&stored.key);
             if !ascends {
-                return Err("a key that is not above the one before");
+                return Err("a key that is out of order");
             }
             self.rows.put(stored.key, |_| row.into());
         }
@@ -365,13 +368,15 @@ impl<S: Shelf> Space<S> {
             let mut change = change_from_format(stored);
             if follows {
                 let latest = self.latest.get(&change.key);
-                change.before = Some(Arc::clone(latest.ok_or("a change of a row that was not told")?));
+                change.before = Some(Arc::clone(
+                    latest.ok_or("a change to a row whose previous version is missing")?,
+                ));
             }
             let change = self.shared(change);
             match self.sets.last_mut() {
                 Some(last) if last.revision == revision => last.changes.push(change),
                 Some(last) if last.revision > revision => {
-                    return Err("a revision that is below the one before");
+                    return Err("a revision that is out of order");
                 }
                 _ => self.sets.push(ChangeSet {
                     revision,
@@ -407,5 +412,5 @@ impl<S: Shelf> Space<S> {
 }
 
 fn client_id(bytes: &[u8]) -> Result<ClientId, &'static str> {
-    ClientId::from_bytes(bytes).ok_or("a client id that is none")
+    ClientId::from_bytes(bytes).ok_or("an invalid client id")
 }

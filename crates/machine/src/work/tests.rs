@@ -127,7 +127,7 @@ fn channels_are_given_moved_and_taken_back() {
         (
             "said under another epoch",
             say(2, 9, 0, held(0)),
-            "session 2 with epoch 9 is over: it expired, was closed, or another took over; open a new one",
+            "session 2 with epoch 9 has ended: it expired, was closed, or was replaced; open a new one",
             "2 then -",
         ),
         (
@@ -275,7 +275,7 @@ fn a_worker_takes_its_kind_of_work_and_none_while_it_is_emptied() {
         (
             "drain nobody",
             drain(WorkerId(99), true),
-            "there is no worker 99 that takes work; its session may have ended",
+            "there is no worker 99 that accepts assignments; its session may have ended",
         ),
     ];
     for (name, command, want) in cases {

@@ -88,7 +88,7 @@ async fn every_path_answers_as_documented() {
         "Ready.",
         "r1",
         "r2",
-        "Last change of leader",
+        "Last leader change",
     ] {
         assert!(page.body.contains(part), "{part} is missing in {}", page.body);
     }

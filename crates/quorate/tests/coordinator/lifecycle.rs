@@ -84,7 +84,10 @@ async fn what_keeps_a_coordinator_from_starting_is_told_in_one_line() {
 
     // Nothing was left behind: the same ports, now free, can be bound.
     let elsewhere = line(builder().bind("192.0.2.1").start().await);
-    assert!(elsewhere.contains("is not one of this machine's"), "{elsewhere}");
+    assert!(
+        elsewhere.contains("does not belong to this machine"),
+        "{elsewhere}"
+    );
     let file = tempfile::NamedTempFile::new().unwrap();
     let not_a_directory = builder().data_dir(file.path()).start().await;
     assert!(

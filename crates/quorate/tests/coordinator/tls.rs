@@ -118,7 +118,7 @@ async fn a_group_over_tls_serves_its_clients_and_no_others() {
         (
             "without TLS",
             None,
-            "the other side speaks TLS and this side does not",
+            "the server uses TLS but this client does not",
         ),
         (
             "without a certificate",

@@ -69,29 +69,31 @@ pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
         what,
     };
     let (Some(end), Some(last)) = (file.end(), file.meta().last) else {
-        return Err(no_backup("it does not say where in the log it was taken"));
+        return Err(no_backup(
+            "it does not record the log position at which it was taken",
+        ));
     };
     if image.position() != Some(last.index) {
         return Err(no_backup(
-            "its state is of another place in the log than its header says",
+            "the log position of its state differs from the one in its header",
         ));
     }
     if last.index.0 > COUNTER_MAX || last.term.0 > COUNTER_MAX {
-        return Err(no_backup("its place in the log is one that no cluster reaches"));
+        return Err(no_backup("its log index or term is implausibly large"));
     }
     let membership = &file.meta().membership;
     let members = match membership.is_empty() {
         true => Vec::new(),
         false => {
             let read = Membership::open(membership);
-            read.map_err(|_| no_backup("its list of members cannot be read"))?
+            read.map_err(|_| no_backup("its member list cannot be read"))?
                 .members
         }
     };
     Ok(BackupContents {
         format: file.format(),
         cluster: ClusterId::from_bytes(&header.cluster_id)
-            .ok_or_else(|| no_backup("it does not name its cluster"))?,
+            .ok_or_else(|| no_backup("it has no cluster id"))?,
         release: header.release.chars().take(RELEASE_MAX).collect(),
         members,
         last,
@@ -125,8 +127,8 @@ pub(super) fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupEr
     match first.and_then(read) {
         Some(Record::Backup(header)) => Ok((header, file)),
         Some(Record::Header(_)) => Err(no_backup(
-            "it is a snapshot out of a replica's data directory; `quorate snapshot save` makes a backup",
+            "it is a snapshot from a replica's data directory; use `quorate snapshot save` to make a backup",
         )),
-        _ => Err(no_backup("it does not begin as one")),
+        _ => Err(no_backup("it does not start with a backup header")),
     }
 }

@@ -52,7 +52,7 @@ pub enum BackupError {
         cause: RestoreError<SnapshotError>,
     },
     /// It is something else.
-    #[error("{path} is no backup: {what}", path = path.display())]
+    #[error("{path} is not a backup: {what}", path = path.display())]
     NoBackup {
         /// The file.
         path: PathBuf,
@@ -60,7 +60,7 @@ pub enum BackupError {
         what: &'static str,
     },
     /// It was another file a moment ago.
-    #[error("{path} changed while it was restored; nothing was restored", path = path.display())]
+    #[error("{path} changed during the restore; nothing was restored", path = path.display())]
     Changed {
         /// The file.
         path: PathBuf,

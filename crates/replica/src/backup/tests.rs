@@ -136,23 +136,27 @@ fn what_is_no_backup_is_told_in_one_line() {
     garbage.membership = Bytes::from_static(b"nobody");
     let cases = [
         ("empty", Vec::new(), "it is empty"),
-        ("foreign", vec![b'x'; 5_000], "it is not a snapshot of quorate"),
+        ("foreign", vec![b'x'; 5_000], "it is not a Quorate snapshot"),
         ("cut", backup()[..200].to_vec(), "it ends too early"),
         (
             "a newer format",
             newer,
-            "the snapshot has format 2, this version reads up to 1",
+            "the snapshot has format 2, but this version reads up to 1",
         ),
         (
             "a replica's own",
             framed(good(), records()),
             "`quorate snapshot save`",
         ),
-        ("no records", framed(good(), []), "it does not begin as one"),
+        (
+            "no records",
+            framed(good(), []),
+            "it does not start with a backup header",
+        ),
         (
             "another record",
             framed(good(), [Bytes::from_static(b"\x01junk")]),
-            "it does not begin as one",
+            "it does not start with a backup header",
         ),
         (
             "a record of a later release",
@@ -169,20 +173,16 @@ fn what_is_no_backup_is_told_in_one_line() {
             framed(good(), [first(&[7; 16]), first(&[7; 16])]),
             "does not belong there",
         ),
-        (
-            "no cluster",
-            framed(good(), named(b"7")),
-            "it does not name its cluster",
-        ),
+        ("no cluster", framed(good(), named(b"7")), "it has no cluster id"),
         (
             "another place",
             framed(header(Some(at(8))), named(&[7; 16])),
-            "of another place in the log",
+            "differs from the one in its header",
         ),
         (
             "no place",
             framed(header(None), named(&[7; 16])),
-            "where in the log",
+            "does not record the log position",
         ),
         (
             "a term beyond all",
@@ -193,12 +193,12 @@ fn what_is_no_backup_is_told_in_one_line() {
                 })),
                 named(&[7; 16]),
             ),
-            "that no cluster reaches",
+            "implausibly large",
         ),
         (
             "no members",
             framed(garbage, named(&[7; 16])),
-            "its list of members cannot be read",
+            "its member list cannot be read",
         ),
     ];
     for (case, bytes, want) in cases {
@@ -256,7 +256,7 @@ async fn a_sealed_backup_is_the_same_backup_behind_which_a_sum_stands() {
         assert_eq!(inspected(&whole).unwrap(), inspected(&plain).unwrap());
         let mut flipped = whole.clone();
         *flipped.last_mut().unwrap() ^= 1;
-        assert!(inspected(&flipped).unwrap_err().contains("after its end"));
+        assert!(inspected(&flipped).unwrap_err().contains("trailing bytes"));
     }
     let room = Room::new();
     let restored = room.restore("plain", "a", "").await.unwrap();

@@ -33,9 +33,9 @@ pub(crate) async fn run(duties: Duties, end: CancellationToken) {
         let command = Command::EvictClients { clients: idle };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         match duties.proposer.propose(&command, None, deadline).await {
-            Ok(_) => tracing::info!(clients = count, "forgot idle clients"),
+            Ok(_) => tracing::info!(clients = count, "evicted idle clients"),
             // The next look sees what is left.
-            Err(error) => tracing::debug!(%error, "idle clients were not forgotten"),
+            Err(error) => tracing::debug!(%error, "could not evict idle clients"),
         }
     }
 }

@@ -50,7 +50,7 @@ pub(crate) async fn run(duties: Duties, end: CancellationToken) {
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         match proposer.propose(&command, None, deadline).await {
             Ok(_) => tracing::info!(level, "raised the cluster's feature level"),
-            Err(error) => tracing::debug!(%error, level, "the feature level was not raised"),
+            Err(error) => tracing::debug!(%error, level, "could not raise the feature level"),
         }
     }
 }

@@ -310,7 +310,8 @@ pub(crate) async fn run(duties: Duties, end: CancellationToken) {
     let mut watcher = match duties.hub.watch(duties.published.image().revision().next()) {
         Ok(watcher) => watcher,
         Err(error) => {
-            tracing::error!(%error, "the leader cannot follow its sessions; they will not expire in this term");
+            tracing::error!(%error, "the leader cannot watch for session changes; sessions and leases will not expire in this \
+                 term");
             return;
         }
     };
@@ -381,7 +382,8 @@ async fn expire(duties: &Duties) {
                 tracing::info!(
                     lease,
                     keys,
-                    "an orphaned lease is revoked: its keeper's connection broke, and nothing was heard of it within the grace"
+                    "revoked an orphaned lease: its holder's connection broke, and the holder did not \
+                     return within the grace period"
                 );
             }
             duties.leases.counters.revoked(orphans.len());
@@ -391,18 +393,18 @@ async fn expire(duties: &Duties) {
 
 /// Whether it was executed.
 async fn propose(duties: &Duties, expiry: Command, leases: &[Leased]) -> bool {
-    tracing::info!(leases = leases.len(), "leases have run out");
+    tracing::info!(leases = leases.len(), "expiring leases");
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     match duties.proposer.propose(&expiry, None, deadline).await {
         // Applied; what has ended loses its clock. A refusal cannot be: unknown leases are skipped.
         Ok(_) => true,
         // It may be applied at any moment: these leases stay beyond renewal. If it is not, the next leader starts anew.
         Err(Unavailable::OutcomeUnknown) => {
-            tracing::warn!("the outcome of an expiry is unknown");
+            tracing::warn!("the outcome of a lease expiry is unknown");
             false
         }
         Err(error) => {
-            tracing::debug!(%error, "an expiry was not executed");
+            tracing::debug!(%error, "a lease expiry was not executed");
             duties.leases.put_back(leases);
             tokio::time::sleep(RETRY_PAUSE).await;
             false

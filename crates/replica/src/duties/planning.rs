@@ -54,7 +54,7 @@ async fn plan_on(duties: &Duties) {
             tracing::debug!(
                 commands = plan.commands.len(),
                 moves = plan.moves,
-                "gives out work"
+                "proposing assignment changes"
             );
             if !propose(duties, &plan.commands).await {
                 sleep(RETRY_PAUSE).await;
@@ -85,10 +85,10 @@ async fn propose(duties: &Duties, commands: &[Command]) -> bool {
     for outcome in join_all(proposals).await {
         match outcome.map(|decided| decided.outcome) {
             Ok(Ok(_)) => {}
-            Ok(Err(refusal)) => tracing::warn!(%refusal, "a plan was refused"),
+            Ok(Err(refusal)) => tracing::warn!(%refusal, "a planner command was rejected"),
             // What was executed of it all the same stands in the state that the next plan sees.
             Err(error) => {
-                tracing::debug!(%error, "a plan was not executed");
+                tracing::debug!(%error, "a planner command failed");
                 decided = false;
             }
         }

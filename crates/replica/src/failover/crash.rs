@@ -68,7 +68,7 @@ impl Crash {
                 () = changes.changed() => {}
                 () = at(waits_until) => {}
                 Some(notice) = reports.recv() => {
-                    tracing::debug!(from = %notice.from, reign = %notice.reign, "a witness reports the leader's death");
+                    tracing::debug!(from = %notice.from, reign = %notice.reign, "a peer reports that the leader crashed");
                     let DownReport { from, reign, last, boot } = notice;
                     // A notice about another run than the one that leads here would speak of a different death.
                     if self.observed.run_of(reign).is_none_or(|run| run == boot) {
@@ -111,9 +111,9 @@ impl Crash {
         self.timeline.mark(Step::Detected);
         // While no majority witnesses it, the notice is renewed each time it expires; that is not worth a line each.
         if self.observed.died() == Some(reign) {
-            tracing::debug!(%reign, "telling the other voters of the death again");
+            tracing::debug!(%reign, "notifying the other voters of the leader's crash again");
         } else {
-            tracing::info!(%reign, "the leader's process is gone; telling the other voters");
+            tracing::info!(%reign, "the leader's process is gone; notifying the other voters");
         }
         self.observed.note_death(reign);
         let last = self.store.log_state().last;
@@ -149,7 +149,7 @@ impl Crash {
     async fn act(&self, decision: Decision, notices: &mut JoinSet<()>) {
         let Decision { reign, best, rank } = decision;
         self.timeline.mark(Step::Witnessed);
-        tracing::info!(%reign, %best, rank, "a majority has witnessed the leader's death");
+        tracing::info!(%reign, %best, rank, "a majority confirmed the leader's crash");
         if rank == 0 {
             self.timeline.mark(Step::Candidate);
         }
@@ -160,7 +160,7 @@ impl Crash {
                 sleep(BACKUP_AFTER * u32::try_from(rank).unwrap_or(u32::MAX)).await;
                 let vote = current_vote(&raft).await;
                 if vote.is_ok_and(|vote| reign_of(&vote) == Some(reign)) {
-                    tracing::info!(%reign, "nobody took over; standing for election");
+                    tracing::info!(%reign, "no other replica took over; starting an election");
                     timeline.mark(Step::Candidate);
                     transfer(&raft, reign, me).await;
                 }
@@ -199,8 +199,8 @@ async fn transfer(raft: &Raft, reign: Reign, to: NodeId) {
     {
         Ok(Ok(())) => {}
         // The vote has changed meanwhile: somebody else was faster.
-        Ok(Err(why)) => tracing::debug!(%reign, %why, "the crash election is moot"),
-        Err(fatal) => tracing::debug!(%fatal, "the replica stops during a crash election"),
+        Ok(Err(why)) => tracing::debug!(%reign, %why, "skipping the crash election: the vote has changed"),
+        Err(fatal) => tracing::debug!(%fatal, "the replica stopped during a crash election"),
     }
 }
 
@@ -209,11 +209,11 @@ async fn notify(peers: Arc<Peers>, member: Member, notice: wire::DownReport, val
     let Ok(peer) = peers.get(&member) else { return };
     let deliver = async {
         while let Err(status) = peer.urgent().report_down(peer.request(notice.clone())).await {
-            tracing::debug!(%member, %status, "a death notice did not arrive");
+            tracing::debug!(%member, %status, "could not deliver a crash report");
             sleep(NOTICE_PAUSE).await;
         }
     };
     if timeout(valid_for, deliver).await.is_err() {
-        tracing::warn!(%member, "could not tell this voter of the leader's death");
+        tracing::warn!(%member, "could not notify this voter of the leader's crash");
     }
 }

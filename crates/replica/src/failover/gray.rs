@@ -51,12 +51,12 @@ impl Gray {
             self.look_at_quorum(&mut leading_since);
             if self.disk_is_stalled() && self.leadership.borrow().is_me {
                 tracing::error!(
-                    "the disk has not finished a log write for {} ms; handing leadership over",
+                    "a log write has been stalled on disk for more than {} ms; transferring leadership",
                     self.stall_limit().as_millis()
                 );
                 let deadline = Instant::now() + HAND_OVER_TIMEOUT;
                 if let Err(error) = self.transfers.hand_over(None, deadline).await {
-                    tracing::error!(%error, "nobody could take over from a stalled disk");
+                    tracing::error!(%error, "could not transfer leadership away from a stalled disk");
                 }
             }
         }
@@ -95,7 +95,9 @@ impl Gray {
         };
         self.isolated.send_if_modified(|old| {
             if isolated && !*old {
-                tracing::warn!("no majority answers this leader; it no longer presents itself as one");
+                tracing::warn!(
+                    "this leader cannot reach a majority; it no longer reports itself as the leader"
+                );
             }
             std::mem::replace(old, isolated) != isolated
         });

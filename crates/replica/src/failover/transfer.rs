@@ -33,19 +33,22 @@ const REQUESTS_MAX: usize = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// Ask the leader.
-    #[error("this replica does not lead; ask the leader to hand over")]
+    #[error("this replica is not the leader; send the transfer request to the leader")]
     NotLeader,
     /// The named node cannot lead.
-    #[error("node {0} is not a voter of this group; see `quorate status` for those that are")]
+    #[error("node {0} is not a voter of this cluster; `quorate status` lists the voters")]
     NotVoter(NodeId),
     /// There is nobody to hand over to.
     #[error("no other voter can be reached; start the other replicas first")]
     NobodyElse,
     /// It goes on in the background.
-    #[error("nobody has taken over within the time given; the transfer goes on, see `quorate leader show`")]
+    #[error(
+        "no replica took over before the deadline; the transfer continues, check it with `quorate leader \
+         show`"
+    )]
     TimedOut,
     /// Too many ask at once.
-    #[error("other transfers are waiting already; try again when they are done")]
+    #[error("too many leadership transfers are pending; try again when they are done")]
     Busy,
     /// The replica stops.
     #[error("this replica is stopping")]
@@ -153,7 +156,7 @@ impl TransferTask {
             Some(to) => return Err(TransferError::NotVoter(to)),
             None => *self.candidates().first().ok_or(TransferError::NobodyElse)?,
         };
-        tracing::info!(to = %first, "handing leadership over");
+        tracing::info!(to = %first, "transferring leadership");
         let mut target = first;
         let mut turn = 0;
         loop {
@@ -171,7 +174,7 @@ impl TransferTask {
                 return Err(TransferError::NobodyElse);
             }
             if turn == 1 {
-                tracing::warn!(to = %target, "nobody has taken over; trying again until somebody does");
+                tracing::warn!(to = %target, "no replica has taken over yet; retrying the transfer until one does");
             }
         }
     }

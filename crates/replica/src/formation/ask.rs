@@ -42,7 +42,7 @@ pub(crate) async fn ask(
         name: name.to_string(),
     });
     let answer = answered(address, timeout(ANSWER_TIMEOUT, client.identify(question)).await)?;
-    let malformed = || "its answer cannot be read".to_owned();
+    let malformed = || "its response cannot be decoded".to_owned();
     let members = answer
         .members
         .into_iter()
@@ -87,7 +87,7 @@ pub(crate) async fn join(
         Some(wire::join_response::Result::Node(node)) => Ok(Joining::Joined(NodeId(node))),
         Some(wire::join_response::Result::Leader(address)) => Ok(Joining::Leader(address)),
         Some(wire::join_response::Result::Refused(why)) => Err(why),
-        None => Err("its answer cannot be read".to_owned()),
+        None => Err("its response cannot be decoded".to_owned()),
     }
 }
 
@@ -98,7 +98,7 @@ fn answered<T, E>(address: &str, answer: Result<Result<Response<T>, Status>, E>)
         Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
             Err(status.message().to_owned())
         }
-        Ok(Err(_)) => Err(format!("no answer from {address}")),
-        Err(_) => Err(format!("no answer from {address} in time")),
+        Ok(Err(_)) => Err(format!("no response from {address}")),
+        Err(_) => Err(format!("no response from {address} in time")),
     }
 }

@@ -31,8 +31,9 @@ pub(super) fn company(mine: ClusterId, listed: usize, answers: &BTreeMap<MemberN
     };
     let names: Vec<String> = of(*other).map(|(name, _)| name.to_string()).collect();
     Company::Strangers(format!(
-        "the data directory is of another cluster: it belongs to {mine}, and {} to {other}; give this replica the \
-         directory that it had among them, or the list of its own cluster",
+        "the data directory belongs to another cluster: its cluster id is {mine}, but the cluster id of {} \
+         is {other}; give this replica the directory that it had in their cluster, or the replica list of \
+         its own cluster",
         names.join(", ")
     ))
 }
@@ -74,7 +75,7 @@ mod tests {
                 Company::Unknown => "unknown",
                 Company::Strangers(why) => {
                     assert!(
-                        why.contains("of another cluster") && !why.contains('\n'),
+                        why.contains("belongs to another cluster") && !why.contains('\n'),
                         "{case}: {why}"
                     );
                     "strangers"

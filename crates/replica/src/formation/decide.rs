@@ -15,8 +15,8 @@ use crate::fault::Fault;
 pub(super) fn own_directory(name: &MemberName, directory: Directory) -> Result<Directory, Fault> {
     if directory.name != *name {
         let why = format!(
-            "the data directory is that of replica {}, this replica is called {name}; give it its own directory, or \
-             start it as {}",
+            "the data directory belongs to replica {}, but this replica is named {name}; give it its own \
+             directory, or start it as {}",
             directory.name, directory.name
         );
         return Err(Fault::Formation { why });
@@ -67,7 +67,7 @@ pub(super) fn decide(
     if joins {
         let others: Vec<String> = answers
             .keys()
-            .map(|name| format!("{name} (part of none yet)"))
+            .map(|name| format!("{name} (not in a cluster yet)"))
             .chain(missing.iter().cloned())
             .collect();
         return Verdict::Wait(format!("waiting for a cluster to join: {}", others.join(", ")));
@@ -78,7 +78,7 @@ pub(super) fn decide(
     let own = names(listed);
     if let Some((name, answer)) = answers.iter().find(|(_, answer)| answer.listed != own) {
         return Verdict::Wait(format!(
-            "waiting for the lists of replicas to agree: {name} lists {}, this replica lists {}",
+            "waiting for the replica lists to agree: {name} lists {}, this replica lists {}",
             answer.listed.join(", "),
             own.join(", ")
         ));
@@ -106,7 +106,7 @@ pub(super) fn decide(
         .chain(directory.map(|own| (me, own.cluster)));
     if let Some((who, other)) = decided.find(|(_, other)| *other != cluster) {
         return Verdict::Wait(format!(
-            "waiting for the members of the cluster that {who} belongs to, {other}"
+            "waiting for the members of the cluster that {who} belongs to (cluster {other})"
         ));
     }
     Verdict::Place(Place {
@@ -159,8 +159,8 @@ fn go_along(
     let (first, cluster, _) = formed().next()?;
     if let Some((other, another, _)) = formed().find(|(_, other, _)| *other != cluster) {
         return Some(Verdict::Wait(format!(
-            "waiting for the list of replicas to be put right: {first} belongs to cluster {cluster}, and {other} to \
-             {another}"
+            "waiting for the replica list to be corrected: {first} belongs to cluster {cluster}, and \
+             {other} to {another}"
         )));
     }
     let ours = |answer: &Answer| {
@@ -393,7 +393,7 @@ mod tests {
         };
         assert_eq!(
             why,
-            "waiting for a cluster to join: b (part of none yet), c (part of none yet), d (no answer)"
+            "waiting for a cluster to join: b (not in a cluster yet), c (not in a cluster yet), d (no answer)"
         );
         let verdict = decide(&me, &list, &answers(settled(Some(Incarnation(9)))), &[]);
         assert!(matches!(verdict, Verdict::Join(ClusterId(7))), "{verdict:?}");
@@ -434,7 +434,7 @@ mod tests {
                 "lists differ",
                 &[("b", empty(0xb)), ("c", other_list)],
                 &[],
-                "wait: waiting for the lists of replicas to agree",
+                "wait: waiting for the replica lists to agree",
             ),
             (
                 "all are empty",
@@ -488,7 +488,7 @@ mod tests {
                 "two clusters",
                 &[("b", settled(Some(MINE))), ("c", of_another)],
                 &[],
-                "wait: waiting for the list of replicas to be put right",
+                "wait: waiting for the replica list to be corrected",
             ),
             (
                 "one is starting, and one is not there",
@@ -582,6 +582,6 @@ mod tests {
         };
         assert!(own_directory(&name("b"), directory.clone()).is_ok());
         let fault = own_directory(&name("a"), directory).expect_err("another name");
-        assert!(fault.to_string().contains("is that of replica b"), "{fault}");
+        assert!(fault.to_string().contains("belongs to replica b"), "{fault}");
     }
 }

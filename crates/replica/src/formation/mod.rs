@@ -271,8 +271,8 @@ impl Formed {
                     }
                     Ok(Joining::Leader(leader)) if leader.is_empty() => {
                         why = format!(
-                            "waiting to join the cluster that {} belongs to: it has no leader now; when a majority of \
-                             its data directories is gone for good, it never will",
+                            "waiting to join the cluster that {} belongs to: it has no leader, and cannot \
+                             elect one if a majority of its data directories is permanently lost",
                             peer.name
                         );
                         break;

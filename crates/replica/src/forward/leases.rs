@@ -32,7 +32,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const RECHECK: Duration = Duration::from_millis(5);
 
 /// What there is too much of when no more can wait.
-const QUESTIONS: &str = "questions about leases";
+const QUESTIONS: &str = "too many pending lease requests";
 
 struct Asked {
     question: LeaseQuestion,
@@ -194,17 +194,15 @@ impl LeasesTask {
         match said {
             Ok(Ok(vouched)) if vouched.said.len() == count => vouched.heed(voted_for(&*self.store)),
             Ok(Ok(_)) => {
-                tracing::warn!(
-                    "the leader answered another number of questions about leases than were asked"
-                );
+                tracing::warn!("the leader returned the wrong number of lease results");
                 None
             }
             Ok(Err(why)) => {
-                tracing::debug!(%why, "the leader did not say how long leases live");
+                tracing::debug!(%why, "the leader could not serve a forwarded lease request");
                 None
             }
             Err(status) => {
-                tracing::debug!(%status, "the leader could not be asked how long leases live");
+                tracing::debug!(%status, "could not forward a lease request to the leader");
                 None
             }
         }

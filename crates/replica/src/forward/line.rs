@@ -56,7 +56,7 @@ impl Line {
         let mut client = peer.forwarding();
         let answers = async move {
             let answers = client.propose(request).await.map_err(|status| {
-                tracing::debug!(%status, "writes could not be forwarded");
+                tracing::debug!(%status, "could not forward writes to the leader");
                 match is_refusal(&status) {
                     true => Over::Refused,
                     false => Over::Broken,
@@ -66,7 +66,7 @@ impl Line {
                 .into_inner()
                 .and_then(async |answer| forwarded::from_proposed(answer));
             Ok(answers.map_err(|status| {
-                tracing::debug!(%status, "a stream of forwarded writes has ended");
+                tracing::debug!(%status, "a stream of forwarded writes ended");
                 Over::Broken
             }))
         };
@@ -120,7 +120,7 @@ impl Line {
         };
         for (place, said) in answers {
             let Some(queued) = self.sent.take(place) else {
-                tracing::warn!(place, "an answer to a forwarded write belongs to none");
+                tracing::warn!(place, "received a response that matches no forwarded write");
                 continue;
             };
             queued.tell(match said {

@@ -137,14 +137,14 @@ async fn ask(peer: &Peer, change: &MemberChange) -> Attempt {
     let answer = match peer.forwarding().change_members(request).await {
         Ok(answer) => members::from_changed(answer.into_inner()),
         Err(status) if is_refusal(&status) => {
-            tracing::debug!(%status, "a change of members was turned away");
+            tracing::debug!(%status, "a forwarded membership change was rejected");
             return Attempt::Said(Err(MemberError::NotLeader));
         }
         Err(status) => Err(status),
     };
     answer.map_or_else(
         |status| {
-            tracing::debug!(%status, "a change of members has no answer");
+            tracing::debug!(%status, "a forwarded membership change got no response");
             Attempt::Lost
         },
         |said| Attempt::Said(said.and_then(|roster| understood(change, roster))),
@@ -159,7 +159,7 @@ fn understood(change: &MemberChange, roster: Roster) -> Result<Roster, MemberErr
     };
     match roster.iter().any(is_elsewhere) {
         true => Err(MemberError::Address(
-            "the leader's version does not move members; upgrade it first".to_owned(),
+            "the leader's version cannot change a member's address; upgrade it first".to_owned(),
         )),
         false => Ok(roster),
     }

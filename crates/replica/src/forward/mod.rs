@@ -178,7 +178,7 @@ impl Forwarder {
             leadership,
             clock,
             stop,
-            room: Room::new("writes in flight"),
+            room: Room::new("too many writes in flight"),
             numbers: Arc::default(),
             turn: Arc::default(),
             writes,
@@ -217,7 +217,9 @@ impl Forwarder {
                 }
             }
         }
-        tracing::warn!("the group registers this replica as a client and does not know it, again and again");
+        tracing::warn!(
+            "could not forward a write: the cluster repeatedly lost this replica's client registration"
+        );
         Err(Unavailable::TimedOut)
     }
 
@@ -329,7 +331,7 @@ impl Forwarder {
             }
             if self.numbers.is_full() {
                 return Err(Unavailable::Overloaded {
-                    what: "writes in flight",
+                    what: "too many writes in flight",
                 });
             }
             let client = ClientId(entropy::random_u128());
@@ -338,7 +340,7 @@ impl Forwarder {
                 Next::Answer {
                     outcome: Some(Ok(_)), ..
                 } => {
-                    tracing::debug!(%client, "this replica is a client of the group");
+                    tracing::debug!(%client, "registered this replica as a client, to forward writes");
                     self.numbers.registered(client);
                 }
                 Next::Answer {

@@ -38,7 +38,7 @@ const HOLD_RECHECK: Duration = Duration::from_millis(5);
 const ROUNDS_MAX: usize = 256;
 
 /// What there is too much of when no more can wait.
-const READS: &str = "reads waiting";
+const READS: &str = "too many pending reads";
 
 type Passed = oneshot::Sender<Index>;
 type Questions = Exchange<wire::ReadIndexRequest, wire::ReadIndexResponse>;
@@ -153,11 +153,11 @@ impl ReadsTask {
         match said {
             Ok(Ok(said)) => said.heed(voted_for(&*self.store)),
             Ok(Err(why)) => {
-                tracing::debug!(%why, "the leader did not say what to read");
+                tracing::debug!(%why, "the leader did not return a read index");
                 None
             }
             Err(status) => {
-                tracing::debug!(%status, "the leader could not be asked what to read");
+                tracing::debug!(%status, "could not request a read index from the leader");
                 None
             }
         }

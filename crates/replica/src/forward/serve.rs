@@ -58,7 +58,7 @@ async fn propose_one(group: &Group, proposal: Proposal, arrived: Instant) -> Res
     lead(group)?;
     let Some((command, request)) = Command::decode(&proposal.entry) else {
         // Of a later release, most likely: while replicas are being replaced, the next leader may know it.
-        tracing::warn!("a follower forwards a command that this build does not know; it was not proposed");
+        tracing::warn!("a follower forwarded a command that this build does not know; it was not proposed");
         let term = group.leadership.borrow().term;
         return Err(Unavailable::NotLeader { term, leader: None });
     };

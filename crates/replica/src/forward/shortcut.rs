@@ -142,7 +142,8 @@ impl Shortcut {
 
     async fn ask<A: Message + Default>(&self, Turn { peer, line, .. }: Turn, call: Call) -> Option<A> {
         let asked = line.ask(call).await;
-        let asked = asked.inspect_err(|error| tracing::debug!(%peer, %error, "a direct line broke"));
+        let asked =
+            asked.inspect_err(|error| tracing::debug!(%peer, %error, "a direct peer connection broke"));
         let (line, answer) = asked.ok()?;
         self.give_back(peer, line);
         Some(answer)
@@ -178,7 +179,7 @@ impl Shortcut {
         let dialling = async { timeout(TURN_MAX, self.peers.direct_line(&peer)).await? };
         match self.stop.run_until_cancelled(dialling).await {
             Some(Ok(line)) => self.give_back(peer.node, line),
-            Some(Err(error)) => tracing::debug!(%peer, %error, "a direct line cannot be opened"),
+            Some(Err(error)) => tracing::debug!(%peer, %error, "could not open a direct peer connection"),
             None => {}
         }
     }

@@ -72,7 +72,7 @@ impl Writes {
         members: watch::Receiver<Vec<Member>>,
         leadership: watch::Receiver<Leadership>,
     ) -> (Self, WritesTask) {
-        let (queue, receiver) = rounds(PROPOSALS_IN_FLIGHT_MAX, "writes to forward");
+        let (queue, receiver) = rounds(PROPOSALS_IN_FLIGHT_MAX, "too many writes waiting to be forwarded");
         let task = WritesTask {
             me,
             peers,

@@ -24,10 +24,10 @@ pub(crate) const FRAME_BYTES: usize = 9;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HelloError {
     /// Something else speaks on the port.
-    #[error("the first bytes are not those of a liveness link")]
+    #[error("the connection does not start with a liveness handshake")]
     Magic,
     /// Another release.
-    #[error("it speaks version {0} of the liveness link, this replica speaks version {VERSION}")]
+    #[error("the peer uses version {0} of the liveness protocol, but this replica uses version {VERSION}")]
     Version(u32),
     /// Damaged on the way, or not by us.
     #[error("the checksum is wrong")]

@@ -140,7 +140,7 @@ impl Link {
             if std::mem::replace(&mut self.stranger, stranger) != stranger {
                 tracing::warn!(
                     peer = %self.peer, %address, node = %theirs.node, cluster = %theirs.cluster,
-                    "another replica answers at this peer's liveness address; check the addresses"
+                    "a different replica responded at this peer's liveness address; check the addresses"
                 );
             }
             return false;
@@ -160,7 +160,7 @@ impl Link {
                 tracing::info!(peer = %self.peer, %boot, "the peer's process is gone")
             }
             Some(Change::Returned(boot)) => {
-                tracing::warn!(peer = %self.peer, %boot, "a peer that looked dead answers again");
+                tracing::warn!(peer = %self.peer, %boot, "a peer that appeared to have crashed is responding again");
             }
             None => {}
         }

@@ -71,7 +71,7 @@ async fn hold(
     let theirs = match timeout(GREETING_TIMEOUT, greet(&mut stream, me)).await {
         Ok(Ok(theirs)) => theirs,
         Ok(Err(error)) => {
-            tracing::debug!(%error, "a stranger on the liveness port");
+            tracing::debug!(%error, "a connection to the liveness port failed the handshake");
             return;
         }
         Err(_) => return,
@@ -82,7 +82,7 @@ async fn hold(
         if std::mem::replace(&mut *warned_of, stranger) != stranger {
             tracing::warn!(
                 cluster = %theirs.cluster, node = %theirs.node,
-                "a replica of another cluster dials this one's liveness port; check its list of peers"
+                "a replica of another cluster connected to the liveness port; check its replica list"
             );
         }
         return;

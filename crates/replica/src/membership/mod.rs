@@ -78,14 +78,15 @@ pub struct Relocation {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
     /// Ask the leader.
-    #[error("this replica does not lead; ask the leader to change the members")]
+    #[error("this replica is not the leader; send the membership change to the leader")]
     NotLeader,
     /// No such member.
-    #[error("no member has the node id {0}; see `quorate member list` for those that there are")]
+    #[error("no member has the node id {0}; `quorate member list` shows the members")]
     NotMember(NodeId),
     /// A replica of that name is alive.
     #[error(
-        "replica {name} runs already as node {node}; give the new one another name, or stop the old one for good first"
+        "replica {name} is already running as node {node}; give the new one another name, or stop the old \
+         one permanently first"
     )]
     RunsAlready {
         /// The name.
@@ -103,7 +104,8 @@ pub enum MemberError {
     },
     /// An even number of voters.
     #[error(
-        "there would be {voters} voters, which bear no more failures than {}; change two at once, or use --force",
+        "the change would leave {voters} voters, which tolerate no more failures than {}; change two at \
+         once, or use --force",
         voters - 1
     )]
     Even {
@@ -112,8 +114,8 @@ pub enum MemberError {
     },
     /// The cluster would stop, or has too few voters to decide anything.
     #[error(
-        "only {reachable} of the {voters} {whose} voters can be reached, and {needed} are needed to decide; start the \
-         others first"
+        "only {reachable} of the {voters} {whose} voters can be reached, and a quorum needs {needed}; start \
+         the others first"
     )]
     QuorumAtRisk {
         /// `present` or `future`.
@@ -126,11 +128,12 @@ pub enum MemberError {
         needed: usize,
     },
     /// Nobody would be left.
-    #[error("the last voter cannot be removed; to end a cluster, stop it and delete its directories")]
+    #[error("the last voter cannot be removed; to delete a cluster, stop it and delete its data directories")]
     LastVoter,
     /// Too many.
     #[error(
-        "there would be {voters} voters; {max} are the most, because each write waits for a majority of them"
+        "the change would leave {voters} voters; the limit is {max}, because each write waits for a \
+         majority of them"
     )]
     TooMany {
         /// How many there would be.
@@ -139,13 +142,15 @@ pub enum MemberError {
         max: usize,
     },
     /// A member cannot have the address; the text says why.
-    #[error("the member stays where it is: {0}")]
+    #[error("the member's address was not changed: {0}")]
     Address(String),
     /// Too many ask at once.
-    #[error("other changes of members are waiting already; try again when they are done")]
+    #[error("other membership changes are pending; try again when they are done")]
     Busy,
     /// The outcome is not known: the change may be completed later.
-    #[error("the change was not completed in time; look at `quorate member list` whether it has come about")]
+    #[error(
+        "the change did not complete in time and may still take effect; check with `quorate member list`"
+    )]
     OutcomeUnknown,
     /// The replica stops.
     #[error("this replica is stopping")]

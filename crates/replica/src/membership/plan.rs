@@ -42,7 +42,7 @@ impl View {
             return Some("it has not received anything yet".to_owned());
         };
         let lag = self.last.saturating_sub(*matched);
-        (lag > LAG_ENTRIES_MAX).then(|| format!("it lacks {lag} entries"))
+        (lag > LAG_ENTRIES_MAX).then(|| format!("it is {lag} entries behind"))
     }
 
     /// Refuses voters of whom no majority can be reached.

@@ -103,7 +103,7 @@ fn changes_and_refusals() {
             "one makes it even",
             three(),
             wish(&[4], &[], false),
-            "no: there would be 4 voters",
+            "no: the change would leave 4 voters",
         ),
         ("one, forced", three(), wish(&[4], &[], true), "1 2 3 4 | "),
         ("a replacement", three(), wish(&[4], &[3], false), "1 2 4 | "),
@@ -123,7 +123,7 @@ fn changes_and_refusals() {
             "it lags",
             lagging(three(), 4, 3_999),
             wish(&[4, 5], &[], false),
-            "no: node 4 cannot vote yet: it lacks 1001 entries",
+            "no: node 4 cannot vote yet: it is 1001 entries behind",
         ),
         (
             "it hardly lags",
@@ -148,7 +148,7 @@ fn changes_and_refusals() {
             "one of five",
             five(),
             wish(&[], &[5], false),
-            "no: there would be 4 voters",
+            "no: the change would leave 4 voters",
         ),
         ("a learner leaves", three(), wish(&[], &[5], false), "1 2 3 | 5"),
         (
@@ -179,13 +179,13 @@ fn changes_and_refusals() {
             "the living leave",
             cut(five(), &[4, 5]),
             wish(&[], &[2, 3], false),
-            "no: only 1 of the 3 future voters can be reached, and 2 are needed",
+            "no: only 1 of the 3 future voters can be reached, and a quorum needs 2",
         ),
         (
             "no majority now",
             cut(five(), &[3, 4, 5]),
             wish(&[], &[4, 5], false),
-            "no: only 2 of the 5 present voters can be reached, and 3 are needed",
+            "no: only 2 of the 5 present voters can be reached, and a quorum needs 3",
         ),
         (
             "force does not endanger the quorum",
@@ -197,7 +197,7 @@ fn changes_and_refusals() {
             "too many",
             view(&[1, 2, 3, 4, 5, 6, 7], &[8, 9]),
             wish(&[8, 9], &[], false),
-            "no: there would be 9 voters; 7 are the most",
+            "no: the change would leave 9 voters; the limit is 7",
         ),
     ];
     for (case, view, wish, want) in cases {

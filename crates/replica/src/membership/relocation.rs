@@ -54,7 +54,9 @@ pub(crate) fn moved(view: &View, wish: &Relocation) -> Result<Option<Member>, Me
     for (address, _) in fresh {
         check(address).map_err(MemberError::Address)?;
         if !taken.insert(address) {
-            return Err(MemberError::Address(format!("another listener has {address}")));
+            return Err(MemberError::Address(format!(
+                "another listener already uses {address}"
+            )));
         }
     }
     Ok(Some(new))
@@ -107,7 +109,9 @@ fn check(address: &str) -> Result<(), String> {
     check_address(address).map_err(|error| error.to_string())?;
     match channel_endpoint(address, Duration::ZERO) {
         Ok(_) => Ok(()),
-        Err(_) => Err(format!("{address:?} has a character that no host name has")),
+        Err(_) => Err(format!(
+            "{address:?} contains a character that is not valid in a host name"
+        )),
     }
 }
 

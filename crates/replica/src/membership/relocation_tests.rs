@@ -37,12 +37,27 @@ fn where_a_member_will_be() {
         ("IPv6", 2, "[::1]:7", "[::1]:7 [::1]:2382 [::1]:2379"),
         ("clients elsewhere", 4, "new:1", "new:1 new:2382 front:2379"),
         ("nobody", 9, "new:2380", "no member has the node id 9"),
-        ("another's", 2, "r3:2380", "another listener has r3:2380"),
-        ("beside another", 2, "r3:1", "another listener has r3:2382"),
-        ("its own clients'", 2, "r2:2379", "another listener has r2:2379"),
-        ("the same, moved", 2, "new:2379", "another listener has new:2379"),
+        ("another's", 2, "r3:2380", "another listener already uses r3:2380"),
+        (
+            "beside another",
+            2,
+            "r3:1",
+            "another listener already uses r3:2382",
+        ),
+        (
+            "its own clients'",
+            2,
+            "r2:2379",
+            "another listener already uses r2:2379",
+        ),
+        (
+            "the same, moved",
+            2,
+            "new:2379",
+            "another listener already uses new:2379",
+        ),
         ("empty", 2, "", "it has no port"),
-        ("no host name", 2, "a\"b:1", "has a character"),
+        ("no host name", 2, "a\"b:1", "contains a character"),
         ("too long", 2, &long, "longer than 260 bytes"),
     ];
     for (case, node, peer_address, want) in cases {

@@ -146,7 +146,7 @@ impl MembersTask {
         let member = applicant.member(node);
         self.write(ChangeMembers::AddNodes(BTreeMap::from([(node, member.clone())])))
             .await?;
-        tracing::info!(%member, "admitted as a learner");
+        tracing::info!(%member, "added a member as a learner");
         Ok(node)
     }
 
@@ -168,7 +168,7 @@ impl MembersTask {
                 if !forget.is_empty() {
                     self.write(ChangeMembers::RemoveNodes(forget)).await?;
                 }
-                tracing::info!(voters = %ids(&voters), "the members have changed");
+                tracing::info!(voters = %ids(&voters), "membership changed");
                 Ok(())
             }
         }
@@ -185,7 +185,7 @@ impl MembersTask {
         }
         let nodes = BTreeMap::from([(member.node, member.clone())]);
         self.write(ChangeMembers::SetNodes(nodes)).await?;
-        tracing::info!(%member, "a member has moved");
+        tracing::info!(%member, "changed a member's address");
         Ok(())
     }
 
@@ -195,7 +195,8 @@ impl MembersTask {
         match self.transfers.hand_over(None, deadline).await {
             Ok(_) => MemberError::NotLeader,
             Err(error) => {
-                tracing::warn!(%error, "this leader cannot leave or move before another leads");
+                tracing::warn!(%error, "could not transfer leadership, which must happen before this leader is removed or \
+                     changes its address");
                 MemberError::OutcomeUnknown
             }
         }
@@ -215,7 +216,7 @@ impl MembersTask {
             Err(error) => Err(error),
         };
         if let Err(error) = done {
-            tracing::debug!(%error, "the members could not be brought in order; trying again");
+            tracing::debug!(%error, "could not complete a pending membership change; retrying");
         }
     }
 
@@ -299,7 +300,7 @@ fn refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Member
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => MemberError::NotLeader,
         RaftError::APIError(error) => {
             // Its rules are ours, and they have been checked; what is left is a race with a change of leader.
-            tracing::debug!(%error, "a change of members was not taken");
+            tracing::debug!(%error, "Raft rejected a membership change");
             MemberError::Busy
         }
         RaftError::Fatal(_) => MemberError::Stopped,

@@ -344,7 +344,7 @@ impl NetTransferLeader<TypeConfig> for RaftClient {
         if response.refused.is_empty() {
             return Ok(Ok(()));
         }
-        tracing::info!(peer = %peer.member, why = response.refused, "the peer did not take over");
+        tracing::info!(peer = %peer.member, why = response.refused, "the peer rejected the leadership transfer");
         let expected = request.last_log_id().copied();
         Ok(Err(TransferLeaderError::LogNotFlushed {
             expected,

@@ -60,7 +60,7 @@ pub(super) trait Answerer {
 pub(super) async fn serve(connection: impl Io, answerer: &impl Answerer) -> io::Result<()> {
     let mut frames = Frames(BufReader::new(connection));
     let greeting = timeout(GREETING_TIMEOUT, frames.read()).await??;
-    let caller = Caller::of_greeting(&greeting).ok_or_else(|| io::Error::other("a malformed greeting"))?;
+    let caller = Caller::of_greeting(&greeting).ok_or_else(|| io::Error::other("malformed handshake"))?;
     answerer.greet(caller).map_err(io::Error::other)?;
     let mut answer = wire::Blank {}.encode_to_vec();
     loop {
@@ -69,7 +69,7 @@ pub(super) async fn serve(connection: impl Io, answerer: &impl Answerer) -> io::
             frames.read().await
         };
         let wire::DirectQuestion { call } = timeout(SILENCE_MAX, next).await??;
-        let call = call.ok_or_else(|| io::Error::other("an unknown question"))?;
+        let call = call.ok_or_else(|| io::Error::other("unknown request type"))?;
         answer = answerer.answer(caller, call).await.map_err(io::Error::other)?;
     }
 }

@@ -51,7 +51,7 @@ impl<Q: Clone + Send + 'static, A> Exchange<Q, A> {
         let mut answers = call(peer.request(ReceiverStream::new(asked))).await?.into_inner();
         let answer = answers.message().await?;
         let answer =
-            answer.ok_or_else(|| Status::unavailable("the peer ended the stream without an answer"))?;
+            answer.ok_or_else(|| Status::unavailable("the peer closed the stream without a response"))?;
         self.0 = Some(Open {
             peer: Arc::clone(peer),
             questions,

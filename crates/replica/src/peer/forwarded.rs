@@ -67,7 +67,7 @@ pub(crate) fn to_proposals(proposals: Vec<Proposal>) -> wire::ProposeRequest {
 pub(crate) fn from_proposals(request: wire::ProposeRequest) -> Result<Vec<Proposal>, Status> {
     if request.proposals.len() > PROPOSALS_PER_MESSAGE_MAX {
         return Err(Status::invalid_argument(format!(
-            "a message carries at most {PROPOSALS_PER_MESSAGE_MAX} proposals"
+            "a message may carry at most {PROPOSALS_PER_MESSAGE_MAX} proposals"
         )));
     }
     let from_wire = |proposal: wire::Proposal| Proposal {
@@ -136,8 +136,9 @@ fn from_answer(proposed: wire::Proposed) -> Result<Answered, Status> {
     let place = usize::try_from(proposed.place).unwrap_or(usize::MAX);
     let said = match required(proposed.result, "result")? {
         Wire::Decided(wire::Decided { index, answer }) => {
-            let unreadable =
-                || Status::invalid_argument("the answer cannot be read: is it of a later release?");
+            let unreadable = || {
+                Status::invalid_argument("the response cannot be decoded; the peer may run a newer release")
+            };
             let outcome = match answer.is_empty() {
                 true => None,
                 false => Some(decode_outcome(&answer).ok_or_else(unreadable)?),
@@ -229,7 +230,7 @@ pub(super) fn from_unavailable(unavailable: wire::Unavailable) -> Result<Unavail
         },
         Why::OutcomeUnknown(_) => Unavailable::OutcomeUnknown,
         Why::Overloaded(_) => Unavailable::Overloaded {
-            what: "work in flight at the leader",
+            what: "too many requests in flight at the leader",
         },
         Why::TooLarge(bytes) => Unavailable::TooLarge {
             bytes: usize::try_from(bytes).unwrap_or(usize::MAX),
@@ -307,7 +308,7 @@ mod tests {
             (
                 "overloaded",
                 Err(Unavailable::Overloaded {
-                    what: "work in flight at the leader",
+                    what: "too many requests in flight at the leader",
                 }),
             ),
             ("too large", Err(Unavailable::TooLarge { bytes: 9 })),

@@ -34,7 +34,7 @@ pub(crate) fn to_questions(questions: &[LeaseQuestion], patience: Duration) -> w
 pub(crate) fn from_questions(request: wire::AskLeasesRequest) -> Result<Vec<LeaseQuestion>, Status> {
     if request.questions.len() > QUESTIONS_PER_CALL_MAX {
         return Err(Status::invalid_argument(format!(
-            "a call carries at most {QUESTIONS_PER_CALL_MAX} questions"
+            "a call may carry at most {QUESTIONS_PER_CALL_MAX} lease requests"
         )));
     }
     let from_wire = |question: wire::LeaseQuestion| LeaseQuestion {

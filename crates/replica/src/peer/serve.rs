@@ -64,10 +64,10 @@ pub(crate) fn serve(
                     let connection = Connection::new(stream, place, &stop, &tasks);
                     tasks.spawn(sort(connection, service.clone(), grpc.clone()));
                 }
-                Err(_) => tracing::debug!("the peers' port is full; a connection was closed"),
+                Err(_) => tracing::debug!("too many connections on the peer port; closed a new one"),
             },
             Err(error) => {
-                tracing::debug!(%error, "a peer's connection was not accepted");
+                tracing::debug!(%error, "could not accept a peer connection");
                 sleep(ACCEPT_PAUSE).await;
             }
         });
@@ -76,7 +76,7 @@ pub(crate) fn serve(
         tokio::select! {
             served = server.serve_with_incoming(connections) => {
                 if let Err(error) = served {
-                    tracing::error!(%error, "the peer service has ended");
+                    tracing::error!(%error, "the peer service stopped");
                 }
             }
             () = accepting => {}
@@ -90,7 +90,7 @@ async fn sort(mut connection: Connection, service: PeerService, grpc: mpsc::Send
     match spoken(&mut connection).await {
         Some(Spoken::Direct) => {
             if let Err(error) = direct::serve(connection, &service).await {
-                tracing::debug!(%error, "a direct line has ended");
+                tracing::debug!(%error, "a direct peer connection ended");
             }
         }
         Some(Spoken::Http2) => {

@@ -56,7 +56,7 @@ type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 impl PeerService {
     fn group(&self) -> Result<&Arc<Group>, Status> {
         let group = self.formed.group();
-        group.ok_or_else(|| Status::unavailable("this replica is not part of a group yet"))
+        group.ok_or_else(|| Status::unavailable("this replica is not part of a cluster yet"))
     }
 
     /// Checks who calls whom.
@@ -117,13 +117,13 @@ impl PeerService {
 fn check_caller(group: &Group, caller: Caller) -> Result<(), Status> {
     if caller.cluster != group.identity.cluster {
         return Err(Status::failed_precondition(format!(
-            "cluster {} calls cluster {}: check the list of peers",
+            "a replica of cluster {} called a replica of cluster {}: check the replica list",
             caller.cluster, group.identity.cluster
         )));
     }
     if caller.to != group.identity.node {
         return Err(Status::failed_precondition(format!(
-            "the call is for node {}, this is node {}: check the addresses",
+            "the request is for node {}, but this is node {}: check the addresses",
             caller.to, group.identity.node
         )));
     }
@@ -131,7 +131,7 @@ fn check_caller(group: &Group, caller: Caller) -> Result<(), Status> {
         && member.incarnation != caller.incarnation
     {
         return Err(Status::permission_denied(format!(
-            "node {} has another data directory than the group admitted: it must rejoin under a new id",
+            "node {} has a different data directory than it joined with: it must rejoin under a new id",
             caller.from
         )));
     }
@@ -142,7 +142,7 @@ fn check_member(group: &Group, from: NodeId) -> Result<(), Status> {
     match group.member(from) {
         Some(_) => Ok(()),
         None => Err(Status::permission_denied(format!(
-            "node {from} is no member of this group"
+            "node {from} is not a member of this cluster"
         ))),
     }
 }
@@ -204,7 +204,7 @@ impl Peer for PeerService {
         let own = self.formed.name();
         if asked != own.as_str() {
             return Err(Status::failed_precondition(format!(
-                "this is {own}, not {asked:?}: check the addresses"
+                "this replica is {own}, not {asked:?}: check the addresses"
             )));
         }
         Ok(Response::new(self.formed.identify()))
@@ -222,7 +222,7 @@ impl Peer for PeerService {
         let group = self.group()?;
         if cluster_id != group.identity.cluster.to_bytes()[..] {
             return Err(Status::failed_precondition(format!(
-                "this replica belongs to cluster {}: check the list of peers",
+                "this replica belongs to cluster {}: check the replica list",
                 group.identity.cluster
             )));
         }
@@ -327,9 +327,9 @@ impl Peer for PeerService {
         let from = self.admit(&request)?.caller.from;
         let report = request.into_inner();
         let reign = reign_of(&convert::from_vote(report.vote)?)
-            .ok_or_else(|| Status::invalid_argument("the vote of a dead leader is a committed one"))?;
-        let boot =
-            BootId::from_bytes(&report.boot).ok_or_else(|| Status::invalid_argument("boot has 16 bytes"))?;
+            .ok_or_else(|| Status::invalid_argument("the vote in a crash report must be committed"))?;
+        let boot = BootId::from_bytes(&report.boot)
+            .ok_or_else(|| Status::invalid_argument("boot must be 16 bytes"))?;
         let last = report.last.map(convert::from_position);
         if self
             .reports
@@ -341,7 +341,7 @@ impl Peer for PeerService {
             })
             .is_err()
         {
-            tracing::warn!(%from, %reign, "too many death notices at once; one was dropped, timeouts remain");
+            tracing::warn!(%from, %reign, "too many crash reports at once; dropped one, so failover may wait for the election timeout");
         }
         Ok(Response::new(wire::DownReportResponse {}))
     }
@@ -464,7 +464,7 @@ fn appends(
                     Some((request, (requests, observed, open)))
                 }
                 Err(status) => {
-                    tracing::warn!(%status, "a peer sent an append that cannot be read");
+                    tracing::warn!(%status, "a peer sent an append request that cannot be decoded");
                     None
                 }
             }

@@ -55,7 +55,7 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, reader: Box<dyn SnapshotReader
     let mut client = peer.bulk();
     let question = peer.request(wire::SnapshotOffsetRequest { id: Some(id) });
     let offset = client.snapshot_offset(question).await?.into_inner().offset;
-    tracing::info!(bytes = id.bytes, offset, "shipping a snapshot");
+    tracing::info!(bytes = id.bytes, offset, "sending a snapshot");
 
     let start = wire::SnapshotStart {
         vote: Some(convert::to_vote(&vote)),
@@ -118,7 +118,7 @@ pub(crate) async fn receive(
     let first = chunks
         .message()
         .await?
-        .ok_or_else(|| Status::invalid_argument("a snapshot without chunks"))?;
+        .ok_or_else(|| Status::invalid_argument("the snapshot stream has no chunks"))?;
     let start = convert::required(first.start, "start")?;
     let vote = convert::from_vote(start.vote)?;
     let id = from_id(start.id)?;
@@ -130,7 +130,7 @@ pub(crate) async fn receive(
     inbox.finish().await.map_err(failed)?;
 
     let opened = store.open_snapshot().await.map_err(failed)?;
-    let reader = opened.ok_or_else(|| Status::aborted("the snapshot was superseded while it arrived"))?;
+    let reader = opened.ok_or_else(|| Status::aborted("the snapshot was superseded during the transfer"))?;
     let meta = state::meta(&reader.snapshot().meta).map_err(|error| Status::aborted(error.to_string()))?;
     tracing::info!(
         records = reader.snapshot().records,

@@ -289,7 +289,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             ),
             // Snapshots are written while others arrive.
             Err(StoreError::Snapshot(SnapshotError::Superseded)) => {
-                tracing::info!("the leader's snapshot came before this replica's own was written");
+                tracing::info!(
+                    "discarded this replica's snapshot: a newer one arrived from the leader first"
+                );
             }
             Err(error) => return Err(io::Error::other(error)),
         }

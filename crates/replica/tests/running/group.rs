@@ -61,7 +61,7 @@ async fn a_replica_that_is_far_from_the_others_waits_longer_for_them() {
         status
             .warnings
             .iter()
-            .any(|warning| warning.contains("stretched")),
+            .any(|warning| warning.contains("were increased")),
         "{:?}",
         status.warnings
     );

@@ -64,10 +64,7 @@ fn work_from(asked: &v1::Work) -> Result<Work, Malformed> {
     };
     // Somebody who fills in more than the kind has means another work.
     if self::work(work) != *asked {
-        return Err(Malformed::new(
-            "kind",
-            "does not have all the numbers that are given",
-        ));
+        return Err(Malformed::new("kind", "does not use all of the ids that are set"));
     }
     Ok(work)
 }
@@ -144,7 +141,7 @@ fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {
         // What is too long is cut where it is decided.
         Wire::Failed(why) => Said::Failed { why },
         Wire::Built(_) if work.kind() != WorkKind::IndexTask => {
-            return Err(Malformed::new("built", "is said of a work that is no index task"));
+            return Err(Malformed::new("built", "is valid only for an index task"));
         }
         // Too many files are a failure of the task, not of the stream.
         Wire::Built(v1::BuiltIndex { files, bytes }) => Said::Built(BuiltIndex { files, bytes }),

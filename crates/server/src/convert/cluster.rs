@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(steps, [("detected", 1), ("first_commit", 2)]);
         assert_eq!(
             (shown.fault.as_str(), shown.warnings),
-            ("the consensus stopped: it broke", vec!["slow".to_owned()])
+            ("Raft stopped: it broke", vec!["slow".to_owned()])
         );
     }
 

@@ -17,7 +17,7 @@ fn named<T: Copy + std::fmt::Display>(field: &str, name: &str, all: &[T]) -> Res
     let found = known.find(|known| known.to_string() == name);
     found.copied().ok_or_else(|| {
         let all: Vec<_> = all.iter().map(T::to_string).collect();
-        Malformed::new(field, format!("is none of {}", all.join(", ")))
+        Malformed::new(field, format!("is not one of {}", all.join(", ")))
     })
 }
 

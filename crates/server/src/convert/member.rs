@@ -28,7 +28,7 @@ pub(crate) fn change(request: v1::ChangeMembersRequest) -> Result<MemberChange, 
     if let Some(both) = change.promote.intersection(&change.remove).next() {
         return Err(Malformed::new(
             "remove",
-            format!("names node {both}, which is to be promoted"),
+            format!("names node {both}, which is also in promote"),
         ));
     }
     Ok(change)
@@ -42,7 +42,10 @@ fn nodes(field: &str, nodes: &[u64]) -> Result<BTreeSet<NodeId>, Malformed> {
         ));
     }
     if nodes.contains(&0) {
-        return Err(Malformed::new(field, "names node 0, which is none"));
+        return Err(Malformed::new(
+            field,
+            "names node 0, which is not a valid node id",
+        ));
     }
     Ok(nodes.iter().copied().map(NodeId).collect())
 }

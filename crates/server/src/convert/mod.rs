@@ -54,7 +54,7 @@ impl Malformed {
     fn unknown(field: impl Into<String>, number: i32) -> Self {
         Self::new(
             field,
-            format!("has the unknown value {number}; is the client of a later release?"),
+            format!("has the unknown value {number}; the client may be from a newer release"),
         )
     }
 

@@ -25,7 +25,7 @@ fn partitions(partitions: Vec<String>) -> Result<Vec<String>, Malformed> {
     if partitions.is_empty() {
         return Err(Malformed::new(
             "partitions",
-            "is empty; name some, or ask for the whole collection",
+            "is empty; name at least one partition, or request the whole collection",
         ));
     }
     list("partitions", partitions, PARTITIONS_PER_COLLECTION_MAX)
@@ -362,7 +362,7 @@ impl Read for v1::ListLoadedSegmentsRequest {
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])?;
         if self.replica_id == 0 {
-            return Err(Malformed::new("replica_id", "is 0; GetReplicas tells the ids"));
+            return Err(Malformed::new("replica_id", "is 0; GetReplicas returns the ids"));
         }
         page::check(self.page.as_ref())
     }

@@ -19,7 +19,7 @@ fn what_is_no_request_names_the_field() {
     let asked = |checked: Result<(), Malformed>| checked.err().map(|malformed| malformed.to_string());
     let too_long = |field: &str| Some(format!("{field} has 10000 bytes; at most 255 are allowed"));
     let empty = Some(n(
-        "partitions is empty; name some, or ask for the whole collection",
+        "partitions is empty; name at least one partition, or request the whole collection",
     ));
     let page = || {
         Some(v1::Page {
@@ -124,7 +124,7 @@ fn what_is_no_request_names_the_field() {
             write!(SuspendBalanceRequest {
                 request: Some(v1::RequestId::default())
             }),
-            Some(n("request.client_id has 0 bytes; it needs 16")),
+            Some(n("request.client_id has 0 bytes; it must have 16")),
         ),
         (write!(ResumeBalanceRequest {}), None),
         (
@@ -155,7 +155,7 @@ fn what_is_no_request_names_the_field() {
             read!(ListLoadedSegmentsRequest {
                 collection: n("books")
             }),
-            Some(n("replica_id is 0; GetReplicas tells the ids")),
+            Some(n("replica_id is 0; GetReplicas returns the ids")),
         ),
         (
             read!(ListLoadedSegmentsRequest {

@@ -231,12 +231,12 @@ mod tests {
             (
                 "a type of the future",
                 with(|field| field.data_type = 99),
-                "fields[1].data_type has the unknown value 99; is the client of a later release?",
+                "fields[1].data_type has the unknown value 99; the client may be from a newer release",
             ),
             (
                 "a negative type of elements",
                 with(|field| field.element_type = -1),
-                "fields[1].element_type has the unknown value -1; is the client of a later release?",
+                "fields[1].element_type has the unknown value -1; the client may be from a newer release",
             ),
             (
                 "a default of nothing",

@@ -29,11 +29,11 @@ pub(crate) fn opening(open: v1::OpenSession) -> Result<Opening, Malformed> {
         }
         (0, _) => Err(Malformed::new(
             "session_id",
-            "is missing, and epoch is not; give both or neither",
+            "is missing but epoch is set; give both or neither",
         )),
         (_, 0) => Err(Malformed::new(
             "epoch",
-            "is missing, and session_id is not; give both or neither",
+            "is missing but session_id is set; give both or neither",
         )),
         (session, epoch) => Ok(Opening::Resume {
             session: LeaseId(session),

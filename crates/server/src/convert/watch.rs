@@ -36,7 +36,7 @@ pub(crate) fn wanted(request: &v1::WatchRequest) -> Result<Wanted, Malformed> {
         (true, _) => {
             return Err(Malformed::new(
                 "with_state",
-                "does not go together with from_revision; choose one",
+                "cannot be combined with from_revision; choose one",
             ));
         }
         (false, 0) => Beginning::Now,

@@ -21,9 +21,9 @@ pub(crate) enum WhichWorker {
 /// Why a name does not say which worker is meant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoWorker {
-    #[error("no live worker that takes work is called {0}")]
+    #[error("no live worker that accepts assignments is named {0}")]
     Absent(String),
-    #[error("{0} is the name of workers of several kinds; say which kind")]
+    #[error("workers of several kinds are named {0}; specify the kind")]
     Several(String),
 }
 
@@ -106,7 +106,8 @@ fn part(which: &v1::WhichWork) -> Result<Part, Malformed> {
     let segment = SegmentId(which.segment_id);
     if which.index_id != 0 {
         if which.segment_id == 0 || which.shard.is_some() || which.replica_id != 0 {
-            let why = "is given without segment_id, or with more than that; an index task has a segment and an index";
+            let why = "requires segment_id and cannot be combined with shard or replica_id; an index task has a \
+                 segment and an index";
             return Err(Malformed::new("index_id", why));
         }
         return Ok(Part::IndexTask(segment, IndexId(which.index_id)));
@@ -116,7 +117,7 @@ fn part(which: &v1::WhichWork) -> Result<Part, Malformed> {
         (0, Some(shard)) => Ok(Part::Channel(shard)),
         (_, None) => Ok(Part::Segment(segment)),
         (_, Some(_)) => {
-            let why = "is given with segment_id; give one of them";
+            let why = "cannot be combined with segment_id; give one of them";
             Err(Malformed::new("shard", why))
         }
     }
@@ -249,7 +250,7 @@ mod tests {
             (
                 "a kind of the future",
                 named("q1", 9),
-                Some("worker.kind has the unknown value 9; is the client of a later release?"),
+                Some("worker.kind has the unknown value 9; the client may be from a newer release"),
             ),
             ("a name", named("q1", 0), None),
         ];
@@ -284,14 +285,13 @@ mod tests {
             (
                 "a segment and a shard",
                 which(|which| (which.segment_id, which.shard) = (7, Some(0))),
-                Some("work.shard is given with segment_id; give one of them"),
+                Some("work.shard cannot be combined with segment_id; give one of them"),
             ),
             (
                 "an index of nothing",
                 which(|which| which.index_id = 7),
                 Some(
-                    "work.index_id is given without segment_id, or with more than that; an index task has a segment and an \
-                     index",
+                    "work.index_id requires segment_id and cannot be combined with shard or replica_id; an index task has a segment and an index",
                 ),
             ),
             (
@@ -357,7 +357,7 @@ mod tests {
         ];
         let no = |what: &str| {
             Err(format!(
-                "{what} in collection {books}; if it was dropped, it is forgotten by now"
+                "{what} in collection {books}; it may have been dropped and purged"
             ))
         };
         let cases: Vec<(&str, Result<Vec<WorkKind>, String>, Result<Vec<WorkKind>, String>)> = vec![

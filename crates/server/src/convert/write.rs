@@ -43,7 +43,7 @@ pub(super) fn request_id(request: Option<v1::RequestId>) -> Result<Option<Reques
     if sequence == 0 {
         return Err(Malformed::new(
             "request.sequence",
-            "is 0; requests are numbered from 1 upwards",
+            "is 0; sequence numbers start at 1",
         ));
     }
     Ok(Some(RequestId {
@@ -55,7 +55,7 @@ pub(super) fn request_id(request: Option<v1::RequestId>) -> Result<Option<Reques
 
 /// Checks the id of a client.
 fn client_id(bytes: &[u8]) -> Result<ClientId, Malformed> {
-    let wrong = || Malformed::new("client_id", format!("has {} bytes; it needs 16", bytes.len()));
+    let wrong = || Malformed::new("client_id", format!("has {} bytes; it must have 16", bytes.len()));
     ClientId::from_bytes(bytes).ok_or_else(wrong)
 }
 
@@ -284,17 +284,17 @@ mod tests {
             (
                 "no client",
                 id(vec![], 4),
-                Err("request.client_id has 0 bytes; it needs 16"),
+                Err("request.client_id has 0 bytes; it must have 16"),
             ),
             (
                 "a long client",
                 id(vec![7; 17], 4),
-                Err("request.client_id has 17 bytes; it needs 16"),
+                Err("request.client_id has 17 bytes; it must have 16"),
             ),
             (
                 "no sequence",
                 id(vec![7; 16], 0),
-                Err("request.sequence is 0; requests are numbered from 1 upwards"),
+                Err("request.sequence is 0; sequence numbers start at 1"),
             ),
         ];
         for (case, request, want) in cases {

@@ -113,7 +113,7 @@ async fn status_page(State(replica): State<Replica>) -> Response {
 }
 
 async fn nothing_here() -> Response {
-    let body = "nothing here; see /livez, /readyz, /metrics, /status.json and /\n";
+    let body = "not found; see /livez, /readyz, /metrics, /status.json and /\n";
     answer(StatusCode::NOT_FOUND, TEXT, body.to_owned())
 }
 
@@ -129,6 +129,6 @@ mod tests {
         });
         let (code, body) = liveness(Some(&fault));
         assert_eq!(code, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(body, "stopped by a fault: the consensus stopped: it broke\n");
+        assert_eq!(body, "stopped by a fault: Raft stopped: it broke\n");
     }
 }

@@ -58,16 +58,16 @@ fn article(role: &str) -> String {
 }
 
 fn group(page: &mut Page, status: &Status) {
-    page.heading("Group");
+    page.heading("Cluster");
     page.table(|page| {
         page.row(
-            "Cluster",
+            "Cluster id",
             &status
                 .cluster
                 .map_or("none yet".to_owned(), |cluster| cluster.to_string()),
         );
         page.row(
-            "Node",
+            "Node id",
             &status.node.map_or("none yet".to_owned(), |node| node.to_string()),
         );
         let leader = status.leadership.leader.as_ref();
@@ -75,19 +75,19 @@ fn group(page: &mut Page, status: &Status) {
             leader.map(|leader| format!("{}, at {}", named(status, leader.node), leader.client_address));
         page.row(
             "Leader",
-            &leader.unwrap_or_else(|| "nobody is known to lead".to_owned()),
+            &leader.unwrap_or_else(|| "no leader is known".to_owned()),
         );
         page.row("Term", &status.leadership.term.to_string());
         if let Some(change) = &status.last_change {
             let text = format!(
-                "to {} in term {}, by {}, took {}, at {} ms since 1970",
+                "to {} in term {}, reason: {}, took {}, at {} ms since 1970",
                 named(status, change.node),
                 change.term,
                 change.reason.name(),
                 time(change.took),
                 change.at_unix_ms
             );
-            page.row("Last change of leader", &text);
+            page.row("Last leader change", &text);
         }
     });
 }
@@ -107,16 +107,16 @@ fn members(page: &mut Page, status: &Status) {
     page.table(|page| {
         page.header(&[
             "Name",
-            "Node",
-            "Clients",
-            "Vote",
-            "Link",
+            "Node id",
+            "Client address",
+            "Voter",
+            "Liveness link",
             "Round trip",
-            "Has the log up to",
+            "Replicated up to",
         ]);
         for (member, voter) in &status.members {
             let peer = status.peers.iter().find(|peer| peer.node == member.node);
-            let link = peer.map_or("itself", |peer| if peer.linked { "up" } else { "down" });
+            let link = peer.map_or("this replica", |peer| if peer.linked { "up" } else { "down" });
             let round_trip = peer
                 .and_then(|peer| peer.round_trip)
                 .map(time)
@@ -148,7 +148,7 @@ fn log(page: &mut Page, status: &Status) {
         page.row("Snapshot", &index(status.snapshot));
         page.row("Purged", &index(status.purged));
         page.row(
-            "Flush",
+            "Flush time",
             &format!(
                 "{} median, {} 99th percentile",
                 time(status.flush_p50),
@@ -167,13 +167,13 @@ fn rest(page: &mut Page, status: &Status) {
         page.row("Collections", &status.collections.to_string());
         page.row("Partitions", &status.partitions.to_string());
         page.row("Sessions", &status.sessions.to_string());
-        page.row("Watchers here", &status.watchers.to_string());
+        page.row("Watchers on this replica", &status.watchers.to_string());
     });
     page.heading("Replica");
     page.table(|page| {
         page.row("Version", &status.version);
-        page.row("Up for", &time(status.uptime));
-        page.row("Boots", &status.boot_count.to_string());
+        page.row("Uptime", &time(status.uptime));
+        page.row("Starts", &status.boot_count.to_string());
         let timing = format!(
             "{}: heartbeat {}, election timeout {}",
             status.profile,

@@ -77,7 +77,7 @@ impl Health for OfReplica {
         if SERVICES.contains(&request.get_ref().service.as_str()) {
             Ok(Response::new(answer(serving(&self.replica))))
         } else {
-            Err(Status::not_found("there is no such service"))
+            Err(Status::not_found("unknown service"))
         }
     }
 

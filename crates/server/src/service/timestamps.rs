@@ -40,7 +40,9 @@ impl v1::timestamps_server::Timestamps for Timestamps {
         let deadline = deadline::of(request.metadata());
         let counts = [count(request.get_ref())?];
         let mut taken = take(&self.led, &counts, deadline).await?;
-        let taken = taken.pop().ok_or_else(|| Status::internal("no answer"))?;
+        let taken = taken
+            .pop()
+            .ok_or_else(|| Status::internal("no timestamp was allocated"))?;
         Ok(Response::new(taken))
     }
 

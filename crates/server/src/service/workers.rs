@@ -172,11 +172,12 @@ fn one_for(image: &Image, works: &[Work], to: WorkerId) -> Result<Work, Malforme
         (Some(work), None) => Ok(*work),
         (None, _) => Err(Malformed::new(
             "work",
-            "names nothing that such a worker holds; Explain says what there is, and why",
+            "matches no assignment for a worker of this kind; Explain lists the assignments and their \
+             reasons",
         )),
         _ => Err(Malformed::new(
             "work",
-            "names several works; say which shard, segment, replica and index",
+            "matches several assignments; specify the shard, segment, replica and index",
         )),
     }
 }

@@ -272,7 +272,7 @@ impl Attachment {
         let (all, session) = (Arc::clone(&self.all), self.session);
         let judge = async move {
             if !worker_left(connection).await {
-                tracing::info!(%session, "a worker does not answer; its session has its time to live");
+                tracing::info!(%session, "a worker is not responding; its session will expire by TTL");
             } else if !all.has(session) {
                 tracing::info!(%session, "a worker's stream broke");
                 sessions.suspect(session);

@@ -156,7 +156,7 @@ impl AttachStream {
             Ok(Ok(None)) => return Next::Fail(status::malformed(Malformed::missing("open"))),
             Ok(Err(broken)) => return unreadable(&broken),
             Err(_) => {
-                let why = format!("did not come within {FIRST_REQUEST_TIMEOUT:?}");
+                let why = format!("was not received within {FIRST_REQUEST_TIMEOUT:?}");
                 return Next::Fail(status::malformed(Malformed::new("open", why)));
             }
         };
@@ -284,7 +284,7 @@ impl AttachStream {
             })) => {
                 let malformed = Malformed::new(
                     "open",
-                    "was sent already; open another stream for another session",
+                    "was already sent; open another stream for another session",
                 );
                 return Next::Fail(status::malformed(malformed));
             }

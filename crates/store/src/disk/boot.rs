@@ -98,17 +98,17 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
             path = %unfinished.path.display(),
             offset = unfinished.offset,
             bytes = unfinished.bytes,
-            "cutting off a write that a crash left unfinished"
+            "truncating a log write that a crash left incomplete"
         );
         let cut = unfinished.cut_off();
-        cut.map_err(|error| OpenError::io("cutting off", &unfinished.path, error))?;
+        cut.map_err(|error| OpenError::io("truncating", &unfinished.path, error))?;
     }
     let log = DiskLog::open(&directory.log, options.chunk_bytes)?;
-    tracing::debug!(bytes, "the log is open");
+    tracing::debug!(bytes, "opened the log");
     for (path, error) in &snapshots.damaged {
-        tracing::warn!(path = %path.display(), %error, "setting a damaged snapshot aside; the log reaches back");
+        tracing::warn!(path = %path.display(), %error, "setting a damaged snapshot aside; the log still has the entries needed to rebuild the state");
     }
-    let changing = |error| OpenError::io("tidying up", &directory.snapshots, error);
+    let changing = |error| OpenError::io("cleaning up", &directory.snapshots, error);
     let files = SnapshotFiles::take(directory.snapshots.clone(), &snapshots).map_err(changing)?;
     let sled = match sled {
         Ok(sled) => sled,
@@ -185,13 +185,13 @@ fn reconcile(
     let Some(file) = file else {
         if stored.is_some() {
             let path = directory.identity.display();
-            tracing::warn!(%path, "the file is missing and is written again from facts.sled");
+            tracing::warn!(%path, "the identity file is missing; rebuilding it from facts.sled");
         }
         return Ok(stored);
     };
     if stored.is_none() && file.boots > 0 {
         let path = directory.facts.display();
-        tracing::warn!(%path, "it is empty; it is filled again, without the history of memberships");
+        tracing::warn!(%path, "facts.sled is empty; rebuilding it without the membership history");
     }
     let stored = stored.unwrap_or_default();
     let identity = match (&file.identity, stored.identity) {
@@ -246,7 +246,7 @@ fn check_snapshots(
         lost(path, error.to_string(), position_of(path))?;
     }
     let (what, covered) = match manifest {
-        Some(id) if newest < id.last => (format!("the snapshot {id} is gone"), id.last),
+        Some(id) if newest < id.last => (format!("the snapshot {id} is missing"), id.last),
         _ => ("there is no snapshot".to_owned(), None),
     };
     lost(&directory.snapshots, what, covered)
@@ -258,7 +258,7 @@ fn rebuild_facts(directory: &Directory, why: &str) -> Result<DurableSled, OpenEr
     tracing::warn!(
         path = %aside.display(),
         why,
-        "facts.sled does not open: it is set aside and written again, without the history of memberships"
+        "cannot open facts.sled; setting it aside and rebuilding it without the membership history"
     );
     DurableSled::open(&directory.facts).map_err(|error| match error {
         FactsError::Io(error) => refused(error),

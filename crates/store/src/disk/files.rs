@@ -137,7 +137,7 @@ impl Files {
 /// The thread: works until it is told to end. A snapshot of a large state takes it seconds, in which others come first.
 pub(super) fn run(mut owned: Owned, mut jobs: mpsc::Receiver<Option<Job>>, intake: &Intake) {
     if let Err(error) = quorate_host::give_way() {
-        tracing::debug!(%error, "snapshots are written with the priority of all others");
+        tracing::debug!(%error, "could not lower the priority of the snapshot thread");
     }
     while let Some(Some(job)) = jobs.blocking_recv() {
         if catch_unwind(AssertUnwindSafe(|| job(&mut owned))).is_err() {

@@ -39,7 +39,7 @@ const CHECKSUM_BYTES: usize = 8;
 const CRC_BYTES: u64 = 4;
 /// What a disk writes as a whole, at least.
 const SECTOR_BYTES: u64 = 512;
-const BEGINNING_LOST: &str = "its beginning is missing though this replica has run before";
+const BEGINNING_LOST: &str = "its beginning is missing, although this replica has run before";
 const RECORD_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + HEAD_BYTES_MAX) as u64;
 
 /// What the log holds.
@@ -83,7 +83,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
         return Err(OpenError::LogDamaged {
             path: directory.to_owned(),
             offset: 0,
-            what: "all its files are gone".to_owned(),
+            what: "all its files are missing".to_owned(),
         });
     }
     // A chunk is made before its predecessor is flushed: empty ones at the end say nothing about what is before them.
@@ -119,7 +119,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
         end = chunk.start + read;
         if let Some(error) = stopped {
             if let Some(later) = chunks.get(number + 1) {
-                let what = format!("{error}, and {} goes on after it", later.path.display());
+                let what = format!("{error}, and {} continues after it", later.path.display());
                 return Err(chunk.damaged(read, what));
             }
             if read == 0 && number == 0 && (was_opened || chunk.start != 0) {
@@ -161,7 +161,7 @@ fn list_chunks(directory: &Path) -> Result<Vec<Chunk>, OpenError> {
                 return Err(OpenError::LogDamaged {
                     path,
                     offset: 0,
-                    what: format!("its name is not that of a chunk: {error}"),
+                    what: format!("its name is not a valid chunk name: {error}"),
                 });
             }
         }
@@ -208,7 +208,7 @@ fn judge_end(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), OpenEr
     if written == offset || missing >= CRC_BYTES {
         return Ok(());
     }
-    let undecodable = || chunk.damaged(offset, format!("a record does not decode ({error})"));
+    let undecodable = || chunk.damaged(offset, format!("a record cannot be decoded ({error})"));
     let left = chunk.bytes - offset;
     if left > RECORD_BYTES_MAX {
         return Err(undecodable());
@@ -362,7 +362,9 @@ impl Replay {
 
     fn checkpoint(&mut self, state: LogState, is_first: bool) -> Result<(), Problem> {
         if !is_first {
-            return Err(Problem::Damage("a checkpoint stands within a chunk".to_owned()));
+            return Err(Problem::Damage(
+                "a checkpoint appears in the middle of a chunk".to_owned(),
+            ));
         }
         match &self.view {
             // Entries up to `state.last` stood in chunks that were removed.
@@ -387,7 +389,7 @@ impl Replay {
             return Ok(view);
         };
         if removed > view.state().purged {
-            let what = "the chunks before it are gone, but their entries were not purged";
+            let what = "the chunks before it are missing, but their entries were not purged";
             return Err(first.damaged(0, what));
         }
         let next = view.state().purged.map(|purged| purged.index.0.saturating_add(1));

@@ -201,8 +201,8 @@ impl DiskLog {
 
     fn unreadable(&self, index: u64, cause: Option<io::Error>) -> Fault {
         let sentence = format!(
-            "the log in {} does not read back near index {index}: the disk is damaged; wipe the data directory and \
-             let the replica join again, or restore it from a copy",
+            "the log in {} cannot be read near index {index}: the disk is damaged; wipe the data directory \
+             and let the replica join again, or restore it from a copy",
             self.path.display()
         );
         Fault::damage(sentence, cause)

@@ -124,7 +124,7 @@ impl Decode for LogVote {
             committed: match u8::decode(&mut input)? {
                 0 => false,
                 1 => true,
-                _ => return Err(damaged("a vote is neither given nor elected")),
+                _ => return Err(damaged("a vote has an invalid committed flag")),
             },
         }))
     }

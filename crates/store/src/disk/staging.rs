@@ -277,7 +277,7 @@ mod tests {
         let root = dir.path().join("data");
         fs::create_dir_all(root.join(UNFINISHED)).unwrap();
         let refused = Directory::prepare(&root).unwrap_err().to_string();
-        assert!(refused.contains("restored when that broke off"), "{refused}");
+        assert!(refused.contains("was interrupted"), "{refused}");
         let new = NewDirectory::begin(&root, &identity(1)).unwrap();
         assert!(NewDirectory::begin(&root, &identity(1)).is_err(), "it is locked");
         drop(new);

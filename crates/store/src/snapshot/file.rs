@@ -189,12 +189,12 @@ mod tests {
             );
         }
         let longer = [&whole[..], &[0; 512]].concat();
-        assert!(read(&path, &longer).unwrap_err().contains("after its end"));
+        assert!(read(&path, &longer).unwrap_err().contains("trailing bytes"));
         let mut other = Trailer::new();
         other.update(b"something else");
         other.update(&vec![0; snapshot.len() - 14]);
         let swapped = [&snapshot[..], &other.finish()].concat();
-        assert!(read(&path, &swapped).unwrap_err().contains("after its end"));
+        assert!(read(&path, &swapped).unwrap_err().contains("trailing bytes"));
     }
 
     #[test]

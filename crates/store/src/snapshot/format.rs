@@ -210,7 +210,7 @@ impl<R: Read> FrameReader<R> {
         let head = reader.take::<20>()?;
         let [.., a, b, c, d] = head;
         if head[..8] != *MAGIC {
-            return Err(damaged(0, "it is not a snapshot of quorate").into());
+            return Err(damaged(0, "it is not a Quorate snapshot").into());
         }
         if crc32fast::hash(&head[..16]) != u32::from_be_bytes([a, b, c, d]) {
             return Err(damaged(0, "the checksum of its header does not match").into());
@@ -224,7 +224,7 @@ impl<R: Read> FrameReader<R> {
         let length = u32::from_be_bytes([head[12], head[13], head[14], head[15]]);
         let at = reader.offset;
         let meta = reader.checked(length, META_BYTES_MAX)?;
-        reader.meta = decode_meta(&meta).ok_or_else(|| damaged(at, "its header is not understood"))?;
+        reader.meta = decode_meta(&meta).ok_or_else(|| damaged(at, "its header cannot be decoded"))?;
         Ok(reader)
     }
 
@@ -272,7 +272,7 @@ impl<R: Read> FrameReader<R> {
         let (has_digest, digest) = (self.take::<1>()?, self.take::<8>()?);
         let crc = self.crc.clone().finalize();
         if self.take::<4>()? != crc.to_be_bytes() {
-            return Err(damaged(at, "the checksum of the whole does not match").into());
+            return Err(damaged(at, "the checksum of the file does not match").into());
         }
         let bytes = u64::from_be_bytes(bytes);
         if u64::from_be_bytes(records) != self.records || bytes != self.offset {
@@ -285,10 +285,10 @@ impl<R: Read> FrameReader<R> {
             _ if rest.is_empty() => {}
             Some(trailer) if trailer == rest => {}
             Some(_) => {
-                let what = "it goes on after its end, and not with the checksum that etcd's tools put there";
+                let what = "it has trailing bytes that are not the checksum that etcd's tools append";
                 return Err(damaged(self.offset, what).into());
             }
-            None => return Err(damaged(self.offset, "it goes on after its end").into()),
+            None => return Err(damaged(self.offset, "it has trailing bytes").into()),
         }
         Ok(Snapshot {
             id: SnapshotId {
@@ -538,7 +538,7 @@ mod tests {
             (
                 "something else",
                 b"\x89PNG, or twenty other bytes",
-                "not a snapshot",
+                "not a Quorate snapshot",
             ),
             ("a huge header", &huge, "beyond its limit"),
             ("a newer format", &newer, "format 2"),

@@ -159,6 +159,6 @@ pub(crate) fn check_received(id: SnapshotId, input: impl Read) -> Result<Snapsho
     let snapshot = verify(input)?;
     match snapshot.id == id {
         true => Ok(snapshot),
-        false => Err(damaged(0, "it is a whole snapshot, but not the announced one").into()),
+        false => Err(damaged(0, "it is a complete snapshot, but not the announced one").into()),
     }
 }

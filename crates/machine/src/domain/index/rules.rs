@@ -358,7 +358,7 @@ mod tests {
             AutoIndex, BinFlat, BinIvfFlat, Bitmap, DiskAnn, Flat, Hnsw, Inverted, IvfFlat, IvfPq, IvfSq8,
             Scann, SparseInverted, SparseWand, StlSort, Trie,
         };
-        const OF: &str = "the index is not valid, \"f\": an index of this type is not for this field";
+        const OF: &str = "the index is not valid, \"f\": this index type does not support this field";
         let measured = |metric: &str| format!("Some({metric})");
         let named = |name: &str, why: &str| format!("the index is not valid, {name:?}: {why}");
         type Given<'a> = &'a [(&'a str, &'a str)];

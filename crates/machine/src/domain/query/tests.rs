@@ -94,7 +94,7 @@ fn collections_and_partitions_are_loaded_and_released() {
             "before its time",
             vec![create("books")],
             load(0),
-            "this needs feature level 5, and the cluster is at 1",
+            "this request needs feature level 5, but the cluster is at 1",
         ),
         (
             "in one replica",
@@ -232,13 +232,13 @@ fn resource_groups_come_and_go_when_they_are_empty() {
             "a name that is taken",
             group(),
             create_group("g"),
-            "there is a resource group \"g\" already",
+            "resource group \"g\" already exists",
         ),
         (
             "the default one",
             vec![raise()],
             create_group(DEFAULT_RESOURCE_GROUP),
-            "there is a resource group \"__default_resource_group\" already",
+            "resource group \"__default_resource_group\" already exists",
         ),
         (
             "no name",
@@ -319,7 +319,7 @@ fn resource_groups_come_and_go_when_they_are_empty() {
             "more replicas than there are",
             with(vec![create("books"), load(2)]),
             transfer_replicas("", "g", 3),
-            "of collection \"books\", 2 replicas are in the resource group \"__default_resource_group\"; ask for no more",
+            "collection \"books\" has only 2 replicas in the resource group \"__default_resource_group\"; request at most that many",
         ),
         (
             "no replicas",

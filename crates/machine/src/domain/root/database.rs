@@ -161,19 +161,19 @@ mod tests {
                 "a name is taken once",
                 vec![create_database("db")],
                 create_database("db"),
-                "there is a database \"db\" already",
+                "database \"db\" already exists",
             ),
             (
                 "the default one is there",
                 vec![],
                 create_database("default"),
-                "there is a database \"default\" already",
+                "database \"default\" already exists",
             ),
             (
                 "a name has a shape",
                 vec![],
                 create_database("d b"),
-                "the database name \"d b\" may hold only letters, digits and underscores",
+                "the database name \"d b\" may contain only letters, digits and underscores",
             ),
             (
                 "an empty one is dropped",

@@ -256,7 +256,7 @@ mod tests {
                 "a bad name",
                 books(),
                 create_partition("books", "p/q"),
-                "the partition name \"p/q\" may hold only letters, digits, underscores and hyphens",
+                "the partition name \"p/q\" may contain only letters, digits, underscores and hyphens",
             ),
             (
                 "with a key",

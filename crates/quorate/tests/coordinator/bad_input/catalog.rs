@@ -35,12 +35,12 @@ fn databases() -> Vec<Row> {
             => InvalidArgument, "INVALID_NAME", "the database name \"\" is empty";
         "a long name" CreateDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "a name that is taken" CreateDatabaseRequest { name: n("db") }
-            => AlreadyExists, "DATABASE_EXISTS", "there is a database \"db\" already";
+            => AlreadyExists, "DATABASE_EXISTS", "database \"db\" already exists";
         "many properties" CreateDatabaseRequest {
             properties: (0..10_000).map(|key| (key.to_string(), n(""))).collect(),
         } => InvalidArgument, "properties", "has 10000 entries; at most 64 are allowed";
         "half a number" CreateDatabaseRequest { name: n("x"), request: Some(v1::RequestId::default()) }
-            => InvalidArgument, "request.client_id", "has 0 bytes; it needs 16";
+            => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
         "a client that never registered" CreateDatabaseRequest { name: n("x"), request: stranger() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
 
@@ -87,9 +87,9 @@ fn collections() -> Vec<Row> {
             database: n("none"), name: n("x"), schema: Some(schema()),
         } => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "another of the name" CreateCollectionRequest { name: n("books"), schema: Some(schema()), shards: 2 }
-            => AlreadyExists, "COLLECTION_EXISTS", "already, and it is not the same";
+            => AlreadyExists, "COLLECTION_EXISTS", "with a different definition";
         "the name of an alias" CreateCollectionRequest { name: n("novels"), schema: Some(schema()) }
-            => FailedPrecondition, "COLLECTION_ALIAS_CONFLICT", "an alias has the name";
+            => FailedPrecondition, "COLLECTION_ALIAS_CONFLICT", "an alias already has this name";
 
         "a long name" DropCollectionRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "an alias" DropCollectionRequest { name: n("novels") }
@@ -113,9 +113,9 @@ fn collections() -> Vec<Row> {
             name: n("papers"), new_name: n("x"), new_database: n("none"),
         } => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "a name that is taken" RenameCollectionRequest { name: n("papers"), new_name: n("books") }
-            => AlreadyExists, "COLLECTION_EXISTS", "there is a collection \"books\" in database";
+            => AlreadyExists, "COLLECTION_EXISTS", "collection \"books\" already exists in database";
         "the name that it has" RenameCollectionRequest { name: n("papers"), new_name: n("papers") }
-            => InvalidArgument, "INVALID_PARAMETER", "new_name is the name that it has already";
+            => InvalidArgument, "INVALID_PARAMETER", "new_name is the same as the current name";
 
         "neither name nor id" DescribeCollectionRequest {}
             => InvalidArgument, "name", "is empty; name the collection";
@@ -139,7 +139,7 @@ fn partitions() -> Vec<Row> {
         "a long name" CreatePartitionRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
         "a name that is none" CreatePartitionRequest { collection: n("books"), name: n("a b") }
-            => InvalidArgument, "INVALID_NAME", "may hold only letters, digits, underscores and hyphens";
+            => InvalidArgument, "INVALID_NAME", "may contain only letters, digits, underscores and hyphens";
         "an unknown collection" CreatePartitionRequest { collection: n("none"), name: n("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
 
@@ -174,7 +174,7 @@ fn aliases() -> Vec<Row> {
         "an unknown collection" CreateAliasRequest { collection: n("none"), alias: n("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
         "the name of a collection" CreateAliasRequest { collection: n("books"), alias: n("papers") }
-            => FailedPrecondition, "ALIAS_COLLECTION_CONFLICT", "has the name \"papers\"; choose another";
+            => FailedPrecondition, "ALIAS_COLLECTION_CONFLICT", "is already named \"papers\"; choose another";
         "one that points elsewhere" CreateAliasRequest { collection: n("papers"), alias: n("novels") }
             => AlreadyExists, "ALIAS_EXISTS", "points at collection \"books\"; alter it to move it";
 

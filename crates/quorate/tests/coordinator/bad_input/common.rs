@@ -14,9 +14,9 @@ pub(super) fn rows(there: &There) -> Vec<Row> {
 
 fn clients() -> Vec<Row> {
     rows! {
-        "no id" RegisterRequest {} => InvalidArgument, "client_id", "has 0 bytes; it needs 16";
+        "no id" RegisterRequest {} => InvalidArgument, "client_id", "has 0 bytes; it must have 16";
         "a long id" RegisterRequest { client_id: many(1) }
-            => InvalidArgument, "client_id", "has 10000 bytes; it needs 16";
+            => InvalidArgument, "client_id", "has 10000 bytes; it must have 16";
 
         "none" AllocIdRequest {}
             => InvalidArgument, "INVALID_PARAMETER", "count must be from 1 to 1000000";
@@ -30,9 +30,9 @@ fn clients() -> Vec<Row> {
             => InvalidArgument, "count", "is 4294967295; it must be from 1 to 262144";
 
         "a state and a past" WatchRequest { with_state: true, from_revision: 1 }
-            => InvalidArgument, "with_state", "does not go together with from_revision; choose one";
+            => InvalidArgument, "with_state", "cannot be combined with from_revision; choose one";
         "a kind of the future" WatchRequest { kinds: vec![1, 99] }
-            => InvalidArgument, "kinds[1]", "has the unknown value 99; is the client of a later release?";
+            => InvalidArgument, "kinds[1]", "has the unknown value 99; the client may be from a newer release";
         "many kinds" WatchRequest { kinds: many(1) }
             => InvalidArgument, "kinds", "has 10000 entries; at most 8 are allowed";
     }
@@ -56,11 +56,7 @@ fn writes() -> Vec<Row> {
         write(
             "a name that is taken",
             Some(taken),
-            (
-                AlreadyExists,
-                "DATABASE_EXISTS",
-                "there is a database \"db\" already",
-            ),
+            (AlreadyExists, "DATABASE_EXISTS", "database \"db\" already exists"),
         ),
     ]
 }
@@ -69,14 +65,14 @@ fn group(there: &There) -> Vec<Row> {
     let node = there.node;
     rows! {
         "an unknown node" TransferLeadershipRequest { to: UNKNOWN }
-            => InvalidArgument, "to", "node 999999 is not a voter of this group";
+            => InvalidArgument, "to", "node 999999 is not a voter of this cluster";
 
         "nobody" ChangeMembersRequest {}
             => InvalidArgument, "promote", "and remove are both empty; name a node";
         "many" ChangeMembersRequest { remove: many(1) }
             => InvalidArgument, "remove", "has 10000 node ids; at most 64 are allowed";
         "in and out" ChangeMembersRequest { promote: vec![node], remove: vec![node] }
-            => InvalidArgument, "remove", "which is to be promoted";
+            => InvalidArgument, "remove", "which is also in promote";
         "an unknown node" ChangeMembersRequest { promote: vec![UNKNOWN] }
             => NotFound, "MEMBER_NOT_FOUND", "no member has the node id 999999";
         "the last voter" ChangeMembersRequest { remove: vec![node] }

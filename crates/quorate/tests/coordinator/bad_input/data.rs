@@ -66,14 +66,14 @@ fn flushes(there: &There) -> Vec<Row> {
             => InvalidArgument, "segment_ids", TOO_MANY;
 
         "half a number" FlushAllRequest { request: Some(v1::RequestId::default()) }
-            => InvalidArgument, "request.client_id", "has 0 bytes; it needs 16";
+            => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
         "a client that never registered" FlushAllRequest { request: stranger() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
 
         "nothing to look for" GetFlushStateRequest { collection_id: books }
-            => InvalidArgument, "until_segment_id", "is 0; give the one that the flush answered";
+            => InvalidArgument, "until_segment_id", "is 0; give the value that the flush returned";
         "segments of nothing" GetFlushStateRequest { segment_ids: vec![1] }
-            => InvalidArgument, "collection_id", "is 0; say whose segments these are";
+            => InvalidArgument, "collection_id", "is 0; give the id of the collection that the segments belong to";
         "an unknown collection" GetFlushStateRequest { collection_id: UNKNOWN, until_segment_id: 1 }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown segment" GetFlushStateRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
@@ -112,13 +112,13 @@ fn saves(there: &There) -> Vec<Row> {
         "many binlogs" SaveBinlogPathsRequest { segments: written(10_000) }
             => InvalidArgument, "INVALID_PARAMETER", "segments.binlogs has more than 256 entries";
         "an unknown session" SaveBinlogPathsRequest { session_id: UNKNOWN, epoch: 1, collection_id: books }
-            => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 is over";
+            => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 has ended";
         "another epoch" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch + 1, collection_id: books,
-        } => Aborted, "SESSION_FENCED", "is over";
+        } => Aborted, "SESSION_FENCED", "has ended";
         "another's channel" SaveBinlogPathsRequest {
             session_id: other.session_id, epoch: other.epoch, collection_id: books,
-        } => Aborted, "CHANNEL_NOT_HELD", "does not consume the channel of shard 0";
+        } => Aborted, "CHANNEL_NOT_HELD", "is not assigned the channel of shard 0";
         "an unknown collection" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch, collection_id: UNKNOWN,
         } => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
@@ -155,10 +155,10 @@ fn checkpoints(there: &There) -> Vec<Row> {
         "a long message id" UpdateChannelCheckpointRequest { channels: vec![long_id] }
             => InvalidArgument, "channels[0].checkpoint.message_id", TOO_LONG;
         "an unknown session" UpdateChannelCheckpointRequest { session_id: UNKNOWN, epoch: 1 }
-            => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 is over";
+            => Aborted, "SESSION_FENCED", "session 999999 with epoch 1 has ended";
         "another epoch" UpdateChannelCheckpointRequest {
             session_id: consumer.session_id, epoch: consumer.epoch + 1,
-        } => Aborted, "SESSION_FENCED", "is over";
+        } => Aborted, "SESSION_FENCED", "has ended";
     }
 }
 
@@ -173,9 +173,9 @@ fn reads(there: &There) -> Vec<Row> {
         "an unknown collection" ListSegmentsRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "a state that is none" ListSegmentsRequest { collection_id: books, states: vec![0] }
-            => InvalidArgument, "states", "has one that is unspecified";
+            => InvalidArgument, "states", "contains an unspecified state";
         "a state of the future" ListSegmentsRequest { collection_id: books, states: vec![99] }
-            => InvalidArgument, "states", "has the unknown value 99; is the client of a later release?";
+            => InvalidArgument, "states", "has the unknown value 99; the client may be from a newer release";
         "many states" ListSegmentsRequest { collection_id: books, states: many(1) }
             => InvalidArgument, "states", "has 10000 entries; at most 5 are allowed";
         "a token that is made up" ListSegmentsRequest { collection_id: books, page: made_up() }

@@ -16,9 +16,9 @@ fn writes() -> Vec<Row> {
         "a long name" CreateIndexRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
         "no type" CreateIndexRequest { collection: n("books"), field: n("vector") }
-            => InvalidArgument, "index_type", "is none of AUTOINDEX, FLAT";
+            => InvalidArgument, "index_type", "is not one of AUTOINDEX, FLAT";
         "a metric that is none" CreateIndexRequest { collection: n("books"), metric_type: long() }
-            => InvalidArgument, "metric_type", "is none of L2, IP";
+            => InvalidArgument, "metric_type", "is not one of L2, IP";
         "an unknown collection" CreateIndexRequest { collection: n("none"), index_type: n("HNSW") }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown field" CreateIndexRequest {
@@ -26,10 +26,10 @@ fn writes() -> Vec<Row> {
         } => InvalidArgument, "INVALID_INDEX", "\"none\": the collection has no such field";
         "a type for other fields" CreateIndexRequest {
             collection: n("books"), field: n("id"), index_type: n("HNSW"),
-        } => InvalidArgument, "INVALID_INDEX", "\"id\": an index of this type is not for this field";
+        } => InvalidArgument, "INVALID_INDEX", "\"id\": this index type does not support this field";
         "a field that has one" CreateIndexRequest {
             collection: n("books"), field: n("vector"), index_type: n("FLAT"),
-        } => AlreadyExists, "INDEX_EXISTS", "its field has another index already";
+        } => AlreadyExists, "INDEX_EXISTS", "its field already has another index";
 
         "a long name" AlterIndexRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;

@@ -63,7 +63,7 @@ const UNKNOWN: u64 = 999_999;
 /// What is said of [`long`] where a name belongs.
 const TOO_LONG: &str = "has 10000 bytes; at most 255 are allowed";
 /// What is said of a page after [`made_up`].
-const NO_TOKEN: &str = "page.token is not a token of this listing";
+const NO_TOKEN: &str = "page.token is not a page token of this listing";
 
 /// What comes back: the code, the field that is wrong or the reason of the refusal, and a part of the message.
 type Want = (Code, &'static str, &'static str);

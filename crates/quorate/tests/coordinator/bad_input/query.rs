@@ -36,7 +36,7 @@ fn loads() -> Vec<Row> {
 fn partitions() -> Vec<Row> {
     rows! {
         "none" LoadPartitionsRequest { collection: n("books") }
-            => InvalidArgument, "partitions", "is empty; name some, or ask for the whole collection";
+            => InvalidArgument, "partitions", "is empty; name at least one partition, or request the whole collection";
         "a long name" LoadPartitionsRequest { collection: n("books"), partitions: vec![long()] }
             => InvalidArgument, "partitions[0]", TOO_LONG;
         "an unknown one" LoadPartitionsRequest { collection: n("books"), partitions: vec![n("none")] }
@@ -45,7 +45,7 @@ fn partitions() -> Vec<Row> {
             => InvalidArgument, "partitions", "has 10000 entries; at most 4096 are allowed";
 
         "none" ReleasePartitionsRequest { collection: n("books") }
-            => InvalidArgument, "partitions", "is empty; name some, or ask for the whole collection";
+            => InvalidArgument, "partitions", "is empty; name at least one partition, or request the whole collection";
         "a long name" ReleasePartitionsRequest { collection: n("books"), partitions: vec![long()] }
             => InvalidArgument, "partitions[0]", TOO_LONG;
         "an unknown one" ReleasePartitionsRequest { collection: n("books"), partitions: vec![n("none")] }
@@ -95,7 +95,7 @@ fn reads(there: &There) -> Vec<Row> {
         "a long name" ListLoadedSegmentsRequest { collection: long(), replica_id: 1 }
             => InvalidArgument, "collection", TOO_LONG;
         "no replica" ListLoadedSegmentsRequest { collection: n("books") }
-            => InvalidArgument, "replica_id", "is 0; GetReplicas tells the ids";
+            => InvalidArgument, "replica_id", "is 0; GetReplicas returns the ids";
         "an unknown replica" ListLoadedSegmentsRequest { collection: n("books"), replica_id: UNKNOWN }
             => NotFound, "REPLICA_NOT_FOUND", "the collection \"books\" has no replica 999999";
         "a token that is made up" ListLoadedSegmentsRequest {
@@ -110,7 +110,7 @@ fn resource_groups() -> Vec<Row> {
             => InvalidArgument, "INVALID_NAME", "the resource group name \"\" is empty";
         "a long name" CreateResourceGroupRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "a name that is taken" CreateResourceGroupRequest { name: n("rg") }
-            => AlreadyExists, "RESOURCE_GROUP_EXISTS", "there is a resource group \"rg\" already";
+            => AlreadyExists, "RESOURCE_GROUP_EXISTS", "resource group \"rg\" already exists";
 
         "a long name" DropResourceGroupRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
         "the default group" DropResourceGroupRequest {}
@@ -141,7 +141,7 @@ fn resource_groups() -> Vec<Row> {
             => InvalidArgument, "INVALID_PARAMETER", "replicas must be from 1 to 16";
         "more replicas than there are" TransferReplicaRequest {
             collection: n("books"), source_resource_group: n("rg"), replicas: 2,
-        } => FailedPrecondition, "REPLICAS_TOO_FEW", "are in the resource group \"rg\"; ask for no more";
+        } => FailedPrecondition, "REPLICAS_TOO_FEW", "replicas in the resource group \"rg\"; request at most that many";
     }
 }
 
@@ -149,11 +149,11 @@ fn resource_groups() -> Vec<Row> {
 fn balance() -> Vec<Row> {
     rows! {
         "half a number" SuspendBalanceRequest { request: Some(v1::RequestId::default()) }
-            => InvalidArgument, "request.client_id", "has 0 bytes; it needs 16";
+            => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
         "a client that never registered" SuspendBalanceRequest { request: stranger() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
         "half a number" ResumeBalanceRequest { request: Some(v1::RequestId::default()) }
-            => InvalidArgument, "request.client_id", "has 0 bytes; it needs 16";
+            => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
         "a client that never registered" ResumeBalanceRequest { request: stranger() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
     }

@@ -10,8 +10,8 @@ use crate::cluster::Cluster;
 use crate::sessions::{Attached, new, resume};
 
 const NO_COLLECTION: &str = "there is no collection \"none\" in database \"default\"";
-const NOBODY: &str = "no live worker that takes work is called nobody";
-const NO_WORKER: &str = "there is no worker 999999 that takes work";
+const NOBODY: &str = "no live worker that accepts assignments is named nobody";
+const NO_WORKER: &str = "there is no worker 999999 that accepts assignments";
 
 pub(super) fn rows(there: &There) -> Vec<Row> {
     let groups = [workers(), works(there), sessions(), streams()];
@@ -93,7 +93,7 @@ fn works(there: &There) -> Vec<Row> {
         "to an unknown id" MoveWorkRequest { work: of(n("papers")), to: by_id(UNKNOWN) }
             => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
         "to a worker of another kind" MoveWorkRequest { work: of(n("papers")), to: by_name(n("q1")) }
-            => InvalidArgument, "work", "names nothing that such a worker holds";
+            => InvalidArgument, "work", "matches no assignment for a worker of this kind";
 
         "nothing" ExplainRequest {} => InvalidArgument, "work", "is missing";
         "a long name" ExplainRequest { work: of(long()) } => InvalidArgument, "work.collection", TOO_LONG;
@@ -105,14 +105,14 @@ fn works(there: &There) -> Vec<Row> {
         "an unknown replica" ExplainRequest { work: replica }
             => NotFound, "REPLICA_NOT_FOUND", "the collection \"books\" has no replica 999999";
         "a segment and a shard" ExplainRequest { work: both }
-            => InvalidArgument, "work.shard", "is given with segment_id; give one of them";
+            => InvalidArgument, "work.shard", "cannot be combined with segment_id; give one of them";
     }
 }
 
 fn sessions() -> Vec<Row> {
     rows! {
         "a kind of the future" ListSessionsRequest { kind: 99 }
-            => InvalidArgument, "kind", "has the unknown value 99; is the client of a later release?";
+            => InvalidArgument, "kind", "has the unknown value 99; the client may be from a newer release";
         "a token that is made up" ListSessionsRequest { page: made_up() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
     }
@@ -184,7 +184,7 @@ fn streams() -> Vec<Row> {
             "a second session",
             vec![well(), well()],
             "open",
-            "was sent already",
+            "was already sent",
         ),
         attach(
             "reports of one that takes no work",

@@ -195,7 +195,7 @@ pub(crate) async fn run(duties: Duties, end: CancellationToken) {
                     match duties.proposer.propose(&command, None, deadline).await {
                         Ok(decided) => keeper.decided(decided.outcome),
                         Err(error) => {
-                            tracing::debug!(%error, "no time was reserved for timestamps");
+                            tracing::debug!(%error, "could not reserve a timestamp window");
                             RETRY_PAUSE
                         }
                     }

@@ -37,8 +37,9 @@ pub(crate) struct Clocks {
 pub enum ClockApart {
     /// The clock jumped ahead.
     #[error(
-        "the clock of this replica has jumped {days} days ahead since it began to lead, so it gives out no timestamps: set it \
-         right; if it is right now, hand leadership over, or start the replica again"
+        "this replica's clock has jumped {days} days ahead since it became the leader, so it issues no \
+         timestamps; correct the clock, or, if it is correct now, transfer leadership or restart the \
+         replica"
     )]
     Ahead {
         /// By how much.
@@ -46,8 +47,8 @@ pub enum ClockApart {
     },
     /// The clock is behind what was given out.
     #[error(
-        "the clock of this replica is {days} days behind the timestamps that were given out, so it gives out no more: set it \
-         right, or hand leadership over to a replica whose clock is right"
+        "this replica's clock is {days} days behind the timestamps already issued, so it issues no more; \
+         correct the clock, or transfer leadership to a replica with a correct clock"
     )]
     Behind {
         /// By how much.
@@ -219,6 +220,6 @@ mod tests {
             assert_eq!(time.advance(at(wall_ms, 0)), want, "{wall_ms}");
         }
         let error = ClockApart::Behind { days: 9 }.to_string();
-        assert!(error.contains("set it right"), "{error}");
+        assert!(error.contains("correct the clock"), "{error}");
     }
 }

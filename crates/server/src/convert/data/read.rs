@@ -18,13 +18,13 @@ impl Read for v1::GetFlushStateRequest {
         if self.collection_id == 0 && !self.segment_ids.is_empty() {
             return Err(Malformed::new(
                 "collection_id",
-                "is 0; say whose segments these are",
+                "is 0; give the id of the collection that the segments belong to",
             ));
         }
         if self.segment_ids.is_empty() && self.until_segment_id == 0 {
             return Err(Malformed::new(
                 "until_segment_id",
-                "is 0; give the one that the flush answered, or name segments",
+                "is 0; give the value that the flush returned, or list segment_ids",
             ));
         }
         Ok(())
@@ -72,7 +72,7 @@ impl Read for v1::ListSegmentsRequest {
         count("states", self.states.len(), SegmentState::ALL.len())?;
         for number in &self.states {
             if state("states", *number)?.is_none() {
-                return Err(Malformed::new("states", "has one that is unspecified"));
+                return Err(Malformed::new("states", "contains an unspecified state"));
             }
         }
         page::check(self.page.as_ref())

@@ -301,7 +301,7 @@ async fn missing_and_foreign_chunks_are_damage() {
         "unless it was never opened before"
     );
     fs::remove_file(&chunks[0]).unwrap();
-    assert!(look(&log).unwrap_err().to_string().contains("are gone"));
+    assert!(look(&log).unwrap_err().to_string().contains("are missing"));
     assert!(inspect(&log, false, 0).is_ok());
 }
 
@@ -321,7 +321,7 @@ async fn a_last_chunk_that_a_crash_left_empty_excuses_an_unfinished_one_before_i
     );
     // A byte in the later chunk proves that the earlier one was flushed as a whole.
     fs::write(&chunks[2], b"x").unwrap();
-    assert!(look(&log).unwrap_err().to_string().contains("goes on after it"));
+    assert!(look(&log).unwrap_err().to_string().contains("continues after it"));
     // The same when it was cut between two records.
     let between = &sound[1][..sound[1].len() - LAST_RECORD_BYTES];
     fs::write(&chunks[1], between).unwrap();

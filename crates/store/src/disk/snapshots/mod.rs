@@ -136,7 +136,7 @@ fn install(
         && let Err(error) = fs::remove_file(&older)
     {
         // It costs space until the next opening, nothing else.
-        tracing::warn!(path = %older.display(), %error, "an old snapshot was not removed");
+        tracing::warn!(path = %older.display(), %error, "could not remove an old snapshot");
     }
     Ok(snapshot)
 }

@@ -63,7 +63,7 @@ fn rows_are_promised_room() {
             "below the feature level",
             vec![],
             assign([want(0, 1)]),
-            "this needs feature level 5, and the cluster is at 1",
+            "this request needs feature level 5, but the cluster is at 1",
         ),
     ]);
 }
@@ -87,7 +87,7 @@ fn segments_are_sealed_by_hand() {
             "one that is not there",
             world(),
             flush(&[A]),
-            "there is no segment 5 in collection 2; if it was dropped, it is forgotten by now",
+            "there is no segment 5 in collection 2; it may have been dropped and purged",
         ),
         (
             "of no collection",
@@ -128,7 +128,7 @@ fn only_who_consumes_a_channel_reports_on_its_segments() {
             "it does not consume the other one",
             grown(),
             save_as(SESSION, EPOCH, 1, saved(B, 9, &[binlog(50, 10)], None)),
-            "the worker does not consume the channel of shard 1 of collection 2; let go of it",
+            "the worker is not assigned the channel of shard 1 of collection 2; stop consuming it",
         ),
         (
             "a segment of another shard is none of this one",
@@ -140,13 +140,13 @@ fn only_who_consumes_a_channel_reports_on_its_segments() {
             "another epoch",
             grown(),
             save_as(SESSION, Epoch(2), 0, rows()),
-            "session 4 with epoch 2 is over: it expired, was closed, or another took over; open a new one",
+            "session 4 with epoch 2 has ended: it expired, was closed, or was replaced; open a new one",
         ),
         (
             "the same worker, started again",
             and(grown(), vec![data_node("d")]),
             save(rows()),
-            "session 4 with epoch 1 is over: it expired, was closed, or another took over; open a new one",
+            "session 4 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one",
         ),
         (
             "it went on in its new session",
@@ -182,13 +182,13 @@ fn only_who_consumes_a_channel_reports_on_its_segments() {
             "rows may still come",
             and(grown(), vec![flush(&[])]),
             save(saved(A, 9, &[], Some(SegmentState::Flushed))),
-            "rows that were promised room in segment 5 may come until 2004 ms; flush it then",
+            "segment 5 has row allocations that are valid until 2004 (Unix time in milliseconds); flush it after that",
         ),
         (
             "rows from before the checkpoint, under another id",
             and(grown(), vec![save(rows())]),
             save(saved(A, 9, &[binlog(51, 10)], None)),
-            "segment 5 has all rows up to timestamp 9 already; go on after it, and never add rows to a flushed segment",
+            "segment 5 already has all rows up to timestamp 9; continue after that timestamp, and never add rows to a flushed segment",
         ),
         (
             "a binlog without an id",
@@ -234,12 +234,12 @@ fn compaction_puts_segments_in_the_place_of_others() {
         (
             "an input has changed",
             compact(&[(x, 1), (y, 0)], &[(A, 20)]),
-            "segment 8 has changed since the compaction read it, or is no more; plan it again",
+            "segment 8 has changed since the compaction read it, or no longer exists; plan the compaction again",
         ),
         (
             "an input is not there",
             compact(&[(B, 0)], &[(A, 20)]),
-            "there is no segment 6 in collection 2; if it was dropped, it is forgotten by now",
+            "there is no segment 6 in collection 2; it may have been dropped and purged",
         ),
         (
             "rows out of nowhere",
@@ -249,12 +249,12 @@ fn compaction_puts_segments_in_the_place_of_others() {
         (
             "an id that was never given out",
             compact(&[(x, 1)], &[(SegmentId(99), 10)]),
-            "the parameter outputs.id was never given out; allocate ids first",
+            "the parameter outputs.id was never allocated; allocate ids first",
         ),
         (
             "an id of a segment",
             compact(&[(x, 1)], &[(y, 10)]),
-            "there is a segment 8 already; allocate a new id",
+            "segment 8 already exists; allocate a new id",
         ),
         (
             "named twice",

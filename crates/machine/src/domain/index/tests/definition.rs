@@ -16,13 +16,13 @@ fn a_field_has_one_index_and_a_retry_stays_a_retry() {
     let nowhere = "there is no collection \"books\" in database \"default\"";
     let no_index = "there is no index \"v\" in collection \"books\"";
     let fixed =
-        "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it anew";
+        "only mmap.enabled and indexoffsetcache.enabled can change; drop the index and create it again";
     check(vec![
         (
             "before its feature level",
             vec![create("books")],
             create_index("", |_| ()),
-            "this needs feature level 5, and the cluster is at 1",
+            "this request needs feature level 5, but the cluster is at 1",
         ),
         ("new", books(), create_index("v", |_| ()), created),
         (
@@ -60,7 +60,7 @@ fn a_field_has_one_index_and_a_retry_stays_a_retry() {
             "another name for the same",
             indexed(),
             create_index("v", |_| ()),
-            "index \"v\" of collection \"books\": its field has another index already; drop that one first",
+            "index \"v\" of collection \"books\": its field already has another index; drop that one first",
         ),
         (
             "a name that is taken",
@@ -69,13 +69,13 @@ fn a_field_has_one_index_and_a_retry_stays_a_retry() {
                 (create.field, create.index_type) = ("id".into(), IndexType::StlSort);
                 create.params.clear();
             }),
-            "index \"vector\" of collection \"books\": another index has the name; choose another",
+            "index \"vector\" of collection \"books\": another index already has this name; choose another",
         ),
         (
             "a bad name",
             books(),
             create_index("a b", |_| ()),
-            "the index name \"a b\" may hold only letters, digits and underscores",
+            "the index name \"a b\" may contain only letters, digits and underscores",
         ),
         (
             "of no field",

@@ -18,7 +18,7 @@ fn rename(from: (&str, &str), to: (&str, &str)) -> Command {
 fn a_collection_is_created_once() {
     let same = "CollectionCreated { id: CollectionId(2), shards: [Shard { virtual_channel: \"q-dml_0_2v0\", \
                 physical_channel: \"q-dml_0\" }] }";
-    let exists = "there is a collection \"books\" in database \"default\" already, and it is not the same";
+    let exists = "collection \"books\" already exists in database \"default\" with a different definition";
     let books = || vec![create("books")];
     let other = |change: fn(&mut CreateCollection)| create_with("books", change);
     check(vec![
@@ -65,7 +65,7 @@ fn a_collection_is_created_once() {
             "an alias has the name",
             vec![create("books"), create_alias("b", "books")],
             create("b"),
-            "collection \"b\" in database \"default\": an alias has the name; choose another or drop the alias",
+            "collection \"b\" in database \"default\": an alias already has this name; choose another or drop the alias",
         ),
     ]);
 }
@@ -111,8 +111,7 @@ fn sizes_are_checked() {
                 create.schema = keyed_schema();
                 (create.partitions, create.shards) = (4096, 2);
             }),
-            "shards times partitions of all collections would pass 65536, which is the limit; drop some first or \
-             use fewer",
+            "the sum of shards times partitions over all collections would exceed the limit of 65536; drop some first or use fewer",
         ),
     ]);
 }
@@ -244,13 +243,13 @@ fn renaming_moves_the_name_and_nothing_else() {
             "the same name",
             two(),
             rename(("", "books"), ("default", "books")),
-            "the parameter new_name is the name that it has already",
+            "the parameter new_name is the same as the current name",
         ),
         (
             "a taken name",
             two(),
             rename(("", "books"), ("", "films")),
-            "there is a collection \"films\" in database \"default\" already, and it is not the same",
+            "collection \"films\" already exists in database \"default\" with a different definition",
         ),
         (
             "a bad name",
@@ -280,7 +279,7 @@ fn renaming_moves_the_name_and_nothing_else() {
             "to an alias",
             aliased(),
             rename(("", "books"), ("", "b")),
-            "collection \"b\" in database \"default\": an alias has the name; choose another or drop the alias",
+            "collection \"b\" in database \"default\": an alias already has this name; choose another or drop the alias",
         ),
         (
             "aliases stay in their database",
