@@ -118,7 +118,7 @@ pub(crate) async fn compare(
             Verdict::Agreed => {}
             Verdict::WeDiverged => faults.raise(Fault::Diverged { index }),
             Verdict::SomebodyDiverged => tracing::error!(
-                %index,
+                index = index.0,
                 "replica states differ and no majority agrees; compare the digests in `quorate status`"
             ),
         }

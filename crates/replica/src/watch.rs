@@ -130,8 +130,12 @@ impl Watcher {
         if self.page.is_empty() {
             // The image is at or past `next`, and below the floor was told above: this should not be. It may be what a soak saw once (tests/found.md).
             tracing::warn!(
-                next = %self.next, head = %image.revision(), floor = %image.history_floor(), announced = %*self.announced.borrow(),
-                changes = image.counts().history_changes, "a watcher's next revision is missing from the history; cancelling the watch"
+                next = self.next.0,
+                head = image.revision().0,
+                floor = image.history_floor().0,
+                announced = self.announced.borrow().0,
+                changes = image.counts().history_changes,
+                "a watcher's next revision is missing from the history; cancelling the watch"
             );
             return Err(Cancelled::Compacted {
                 floor: image.revision().next(),

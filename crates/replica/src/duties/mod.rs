@@ -87,7 +87,7 @@ impl Duties {
     }
 
     fn claim(&self, term: Term, duties: &mut JoinSet<()>, end: &CancellationToken) {
-        tracing::info!(%term, "starting the leader's background tasks");
+        tracing::info!(term = term.0, "starting the leader's background tasks");
         self.leases.claim(&self.published.image());
         duties.spawn(lease_keeper::run(self.clone(), end.clone()));
         duties.spawn(clients::run(self.clone(), end.clone()));
@@ -96,7 +96,7 @@ impl Duties {
     }
 
     async fn renounce(&self, term: Term, mut duties: JoinSet<()>, end: CancellationToken) {
-        tracing::info!(%term, "stopping the leader's background tasks");
+        tracing::info!(term = term.0, "stopping the leader's background tasks");
         self.leases.renounce();
         self.timestamps.renounce();
         end.cancel();

@@ -257,7 +257,7 @@ impl Formed {
             for _ in 0..REDIRECTS_MAX {
                 match join(cluster, &applicant, &address, network).await {
                     Ok(Joining::Joined(node)) => {
-                        tracing::info!(%cluster, %node, "joined a running cluster as a learner");
+                        tracing::info!(%cluster, node = node.0, "joined a running cluster as a learner");
                         let directory = Directory {
                             cluster,
                             node,

@@ -139,7 +139,7 @@ impl Link {
             let stranger = Some((theirs.cluster, theirs.node));
             if std::mem::replace(&mut self.stranger, stranger) != stranger {
                 tracing::warn!(
-                    peer = %self.peer, %address, node = %theirs.node, cluster = %theirs.cluster,
+                    peer = %self.peer, %address, node = theirs.node.0, cluster = %theirs.cluster,
                     "a different replica responded at this peer's liveness address; check the addresses"
                 );
             }

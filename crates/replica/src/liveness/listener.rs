@@ -81,7 +81,7 @@ async fn hold(
         let mut warned_of = warned_of.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *warned_of, stranger) != stranger {
             tracing::warn!(
-                cluster = %theirs.cluster, node = %theirs.node,
+                cluster = %theirs.cluster, node = theirs.node.0,
                 "a replica of another cluster connected to the liveness port; check its replica list"
             );
         }

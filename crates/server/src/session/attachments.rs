@@ -272,9 +272,12 @@ impl Attachment {
         let (all, session) = (Arc::clone(&self.all), self.session);
         let judge = async move {
             if !worker_left(connection).await {
-                tracing::info!(%session, "a worker is not responding; its session will expire by TTL");
+                tracing::info!(
+                    session = session.0,
+                    "a worker is not responding; its session will expire by TTL"
+                );
             } else if !all.has(session) {
-                tracing::info!(%session, "a worker's stream broke");
+                tracing::info!(session = session.0, "a worker's stream broke");
                 sessions.suspect(session);
             }
         };

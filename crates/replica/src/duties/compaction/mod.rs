@@ -88,18 +88,18 @@ impl Versions for OfReplica {
         match self.proposer.propose(&command, None, deadline).await {
             Ok(decided) => match decided.outcome {
                 Ok(_) => {
-                    tracing::info!(%revision, "compacted the etcd key history");
+                    tracing::info!(revision = revision.0, "compacted the etcd key history");
                     true
                 }
                 Err(Refusal::KvCompacted { .. }) => true,
                 Err(refusal) => {
-                    tracing::debug!(%refusal, %revision, "could not compact the etcd key history");
+                    tracing::debug!(%refusal, revision = revision.0, "could not compact the etcd key history");
                     false
                 }
             },
             // The next look sees.
             Err(error) => {
-                tracing::debug!(%error, %revision, "could not compact the etcd key history");
+                tracing::debug!(%error, revision = revision.0, "could not compact the etcd key history");
                 false
             }
         }
