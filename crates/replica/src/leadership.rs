@@ -20,6 +20,7 @@ use crate::failover::Reign;
 use crate::failover::observed::Observed;
 use crate::failover::timeline::{Step, Timeline};
 use crate::metrics::Metrics;
+use crate::raft::membership::name_of;
 use crate::raft::types::{Membership, Raft, Vote};
 
 /// Who leads.
@@ -229,7 +230,11 @@ impl LeadershipTask {
     fn tell(&self, change: &LeaderChange) {
         self.metrics.leader_changed(change.reason);
         tracing::info!(
-            term = %change.term, leader = %change.node, reason = change.reason.name(), took_ms = change.took.as_secs_f64() * 1e3,
+            term = change.term.0,
+            leader = %name_of(&self.raft, change.node),
+            leader_node = change.node.0,
+            reason = change.reason.name(),
+            took_ms = change.took.as_secs_f64() * 1e3,
             "leader changed"
         );
     }

@@ -373,9 +373,11 @@ fn warn(status: &mut Status) {
         ));
     }
     for peer in status.peers.iter().filter(|peer| !peer.linked) {
-        status
-            .warnings
-            .push(format!("node {} cannot be reached", peer.node));
+        let named = match status.members.iter().find(|(member, _)| member.node == peer.node) {
+            Some((member, _)) => format!("{} (node {})", member.name, peer.node),
+            None => format!("node {}", peer.node),
+        };
+        status.warnings.push(format!("{named} cannot be reached"));
     }
 }
 

@@ -26,6 +26,7 @@ use super::witness::{Decision, Report, Witnesses};
 use crate::peer::client::Peers;
 use crate::peer::service::{current_vote, reign_of};
 use crate::peer::{convert, wire};
+use crate::raft::membership::name_of;
 use crate::raft::types::{self, Raft};
 
 /// The chosen witness has this long to take over; then the next one tries, and so on down the ranking.
@@ -68,7 +69,12 @@ impl Crash {
                 () = changes.changed() => {}
                 () = at(waits_until) => {}
                 Some(notice) = reports.recv() => {
-                    tracing::debug!(from = %notice.from, reign = %notice.reign, "a peer reports that the leader crashed");
+                    tracing::debug!(
+                        peer = %name_of(&self.raft, notice.from),
+                        leader = %name_of(&self.raft, notice.reign.leader),
+                        term = notice.reign.term.0,
+                        "a peer reports that the leader crashed"
+                    );
                     let DownReport { from, reign, last, boot } = notice;
                     // A notice about another run than the one that leads here would speak of a different death.
                     if self.observed.run_of(reign).is_none_or(|run| run == boot) {
@@ -111,9 +117,19 @@ impl Crash {
         self.timeline.mark(Step::Detected);
         // While no majority witnesses it, the notice is renewed each time it expires; that is not worth a line each.
         if self.observed.died() == Some(reign) {
-            tracing::debug!(%reign, "notifying the other voters of the leader's crash again");
+            tracing::debug!(
+                leader = %name_of(&self.raft, reign.leader),
+                leader_node = reign.leader.0,
+                term = reign.term.0,
+                "notifying the other voters of the leader's crash again"
+            );
         } else {
-            tracing::info!(%reign, "the leader's process is gone; notifying the other voters");
+            tracing::info!(
+                leader = %name_of(&self.raft, reign.leader),
+                leader_node = reign.leader.0,
+                term = reign.term.0,
+                "the leader's process is gone; notifying the other voters"
+            );
         }
         self.observed.note_death(reign);
         let last = self.store.log_state().last;
@@ -149,7 +165,14 @@ impl Crash {
     async fn act(&self, decision: Decision, notices: &mut JoinSet<()>) {
         let Decision { reign, best, rank } = decision;
         self.timeline.mark(Step::Witnessed);
-        tracing::info!(%reign, %best, rank, "a majority confirmed the leader's crash");
+        tracing::info!(
+            leader = %name_of(&self.raft, reign.leader),
+            leader_node = reign.leader.0,
+            term = reign.term.0,
+            candidate = %name_of(&self.raft, best),
+            rank,
+            "a majority confirmed the leader's crash"
+        );
         if rank == 0 {
             self.timeline.mark(Step::Candidate);
         }
@@ -160,7 +183,12 @@ impl Crash {
                 sleep(BACKUP_AFTER * u32::try_from(rank).unwrap_or(u32::MAX)).await;
                 let vote = current_vote(&raft).await;
                 if vote.is_ok_and(|vote| reign_of(&vote) == Some(reign)) {
-                    tracing::info!(%reign, "no other replica took over; starting an election");
+                    tracing::info!(
+                        leader = %name_of(&raft, reign.leader),
+                        leader_node = reign.leader.0,
+                        term = reign.term.0,
+                        "no other replica took over; starting an election"
+                    );
                     timeline.mark(Step::Candidate);
                     transfer(&raft, reign, me).await;
                 }
@@ -199,7 +227,13 @@ async fn transfer(raft: &Raft, reign: Reign, to: NodeId) {
     {
         Ok(Ok(())) => {}
         // The vote has changed meanwhile: somebody else was faster.
-        Ok(Err(why)) => tracing::debug!(%reign, %why, "skipping the crash election: the vote has changed"),
+        Ok(Err(why)) => tracing::debug!(
+            leader = %name_of(raft, reign.leader),
+            leader_node = reign.leader.0,
+            term = reign.term.0,
+            %why,
+            "skipping the crash election: the vote has changed"
+        ),
         Err(fatal) => tracing::debug!(%fatal, "the replica stopped during a crash election"),
     }
 }

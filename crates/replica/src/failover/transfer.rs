@@ -18,6 +18,7 @@ use super::Reign;
 use super::observed::Observed;
 use crate::leadership::Leadership;
 use crate::peer::service::{current_vote, reign_of};
+use crate::raft::membership::name_of;
 use crate::raft::types::Raft;
 
 /// A target has this long to take over before it, or the next one, is asked.
@@ -156,7 +157,11 @@ impl TransferTask {
             Some(to) => return Err(TransferError::NotVoter(to)),
             None => *self.candidates().first().ok_or(TransferError::NobodyElse)?,
         };
-        tracing::info!(to = %first, "transferring leadership");
+        tracing::info!(
+            to = %name_of(&self.raft, first),
+            to_node = first.0,
+            "transferring leadership"
+        );
         let mut target = first;
         let mut turn = 0;
         loop {
@@ -174,7 +179,11 @@ impl TransferTask {
                 return Err(TransferError::NobodyElse);
             }
             if turn == 1 {
-                tracing::warn!(to = %target, "no replica has taken over yet; retrying the transfer until one does");
+                tracing::warn!(
+                    to = %name_of(&self.raft, target),
+                    to_node = target.0,
+                    "no replica has taken over yet; retrying the transfer until one does"
+                );
             }
         }
     }

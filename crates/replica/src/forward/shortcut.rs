@@ -142,8 +142,12 @@ impl Shortcut {
 
     async fn ask<A: Message + Default>(&self, Turn { peer, line, .. }: Turn, call: Call) -> Option<A> {
         let asked = line.ask(call).await;
-        let asked =
-            asked.inspect_err(|error| tracing::debug!(%peer, %error, "a direct peer connection broke"));
+        let asked = asked.inspect_err(|error| {
+            let members = self.members.borrow();
+            let member = members.iter().find(|member| member.node == peer);
+            let name = member.map_or("", |member| member.name.as_str());
+            tracing::debug!(peer = name, peer_node = peer.0, %error, "a direct peer connection broke");
+        });
         let (line, answer) = asked.ok()?;
         self.give_back(peer, line);
         Some(answer)

@@ -160,7 +160,7 @@ impl MembersTask {
             Step::Nothing => Ok(()),
             Step::HandOver => Err(self.hand_over().await),
             Step::Change { voters, forget } => {
-                tracing::info!(from = %ids(&view.voters), to = %ids(&voters), "changing the voters");
+                tracing::info!(from = %names(&view, &view.voters), to = %names(&view, &voters), "changing the voters");
                 if voters != view.voters {
                     self.write(ChangeMembers::ReplaceAllVoters(voters.clone()))
                         .await?;
@@ -168,7 +168,7 @@ impl MembersTask {
                 if !forget.is_empty() {
                     self.write(ChangeMembers::RemoveNodes(forget)).await?;
                 }
-                tracing::info!(voters = %ids(&voters), "membership changed");
+                tracing::info!(voters = %names(&view, &voters), "membership changed");
                 Ok(())
             }
         }
@@ -307,7 +307,12 @@ fn refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Member
     }
 }
 
-fn ids(nodes: &BTreeSet<NodeId>) -> String {
-    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    ids.join(", ")
+/// The names and ids of `nodes`, for log lines.
+fn names(view: &View, nodes: &BTreeSet<NodeId>) -> String {
+    let named = |node: &NodeId| match view.members.get(node) {
+        Some(member) => format!("{} (node {node})", member.name),
+        None => format!("node {node}"),
+    };
+    let names: Vec<String> = nodes.iter().map(named).collect();
+    names.join(", ")
 }

@@ -28,6 +28,7 @@ use crate::forward::serve;
 use crate::group::Group;
 use crate::liveness::board::{Board, OpenConnection};
 use crate::membership::MemberError;
+use crate::raft::membership::name_of;
 use crate::raft::types::{Raft, TypeConfig, Vote};
 
 /// How long a voter waits for its own knowledge when a request asks to bypass the lease: the death notice or the
@@ -324,7 +325,8 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::DownReport>,
     ) -> Result<Response<wire::DownReportResponse>, Status> {
-        let from = self.admit(&request)?.caller.from;
+        let inside = self.admit(&request)?;
+        let from = inside.caller.from;
         let report = request.into_inner();
         let reign = reign_of(&convert::from_vote(report.vote)?)
             .ok_or_else(|| Status::invalid_argument("the vote in a crash report must be committed"))?;
@@ -341,7 +343,12 @@ impl Peer for PeerService {
             })
             .is_err()
         {
-            tracing::warn!(%from, %reign, "too many crash reports at once; dropped one, so failover may wait for the election timeout");
+            tracing::warn!(
+                peer = %name_of(inside.raft, from),
+                leader = %name_of(inside.raft, reign.leader),
+                term = reign.term.0,
+                "too many crash reports at once; dropped one, so failover may wait for the election timeout"
+            );
         }
         Ok(Response::new(wire::DownReportResponse {}))
     }

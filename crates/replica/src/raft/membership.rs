@@ -87,6 +87,16 @@ pub(crate) fn is_majority(voter_sets: &[BTreeSet<NodeId>], has: impl Fn(&NodeId)
     !voter_sets.is_empty() && voter_sets.iter().all(most)
 }
 
+/// The name of member `node`, for log lines; its id if it is not a member.
+pub(crate) fn name_of(raft: &Raft, node: NodeId) -> String {
+    let server = raft.server_metrics();
+    let server = server.borrow_watched();
+    match server.membership_config.membership().get_node(&node) {
+        Some(member) => member.name.to_string(),
+        None => format!("node {node}"),
+    }
+}
+
 /// The membership in force: the last one in the log, committed or not, as Raft wants it.
 pub(crate) fn effective(raft: &Raft) -> Membership {
     raft.server_metrics()
