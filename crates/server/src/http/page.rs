@@ -80,7 +80,7 @@ fn group(page: &mut Page, status: &Status) {
         page.row("Term", &status.leadership.term.to_string());
         if let Some(change) = &status.last_change {
             let text = format!(
-                "to {} in term {}, reason: {}, took {}, at {} ms since 1970",
+                "to {} in term {}, by {}, took {}, at {} ms since 1970",
                 named(status, change.node),
                 change.term,
                 change.reason.name(),
