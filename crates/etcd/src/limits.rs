@@ -9,8 +9,8 @@ use quorate_types::limits::COMMAND_BYTES_MAX;
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// Largest message that is read at all, bytes. Between the two, a request is refused in etcd's own words.
 pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
-/// Compares, operations for success and operations for failure of a transaction, each; a nested transaction has what the
-/// longest of the three leaves to it. [`crate::Settings`] may say otherwise.
+/// The default limit on each of a transaction's compares, success operations and failure operations. A nested
+/// transaction may use what the longest of the three lists leaves over. [`crate::Settings`] can override it.
 pub const TXN_OPS_MAX: usize = 128;
 /// Transactions within transactions, the outermost counted. Replicas decode commands and answers with a bound on how deep
 /// messages nest, and a command that was logged but cannot be read would stop them; this stays far below it.

@@ -5,13 +5,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Tells the time.
+/// A source of wall-clock and monotonic time.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since the Unix epoch. It may jump in either direction; log time absorbs that.
+    /// Returns milliseconds since the Unix epoch. The value may jump in either direction; log time never goes
+    /// back regardless.
     fn unix_ms(&self) -> u64;
 
-    /// Nanoseconds of a clock that never goes back and that all processes of this machine share
-    /// (`CLOCK_MONOTONIC`): for timelines that several processes write, never for timeouts.
+    /// Returns nanoseconds on a monotonic clock that all processes of this machine share (`CLOCK_MONOTONIC`).
+    /// It is used to compare events across processes, never for timeouts.
     fn monotonic_ns(&self) -> u64;
 }
 

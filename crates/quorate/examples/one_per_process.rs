@@ -1,4 +1,4 @@
-//! One replica inside each process of a program that runs on several hosts: your coordinator, with Quorate in it.
+//! Embeds one replica in each process of a distributed program.
 //!
 //! Start it three times, with the number of the process:
 //!
@@ -6,8 +6,8 @@
 //! for n in 0 1 2; do cargo run -p quorate --example one_per_process -- $n & done
 //! ```
 //!
-//! Each process prints who leads; the leader prints a heartbeat of its own. Ctrl-C stops a process in order: leadership is
-//! handed over first. Kill one with -9 and the others take over within milliseconds.
+//! Each process prints the current leader, and the leader prints a line every second. Ctrl-C shuts a process
+//! down gracefully, transferring leadership first. After `kill -9`, another takes over within milliseconds.
 
 use std::error::Error;
 use std::time::Duration;
@@ -36,7 +36,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .ok_or("give the number of the process: 0, 1 or 2")?
         .parse()?;
     let listed = listed()?;
-    let name = listed.get(number).ok_or("the number is 0, 1 or 2")?.name.clone();
+    let name = listed
+        .get(number)
+        .ok_or("the number must be 0, 1 or 2")?
+        .name
+        .clone();
     let coordinator = Coordinator::builder()
         .name(name.as_str())
         .replicas(listed)
@@ -48,14 +52,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .bind("127.0.0.1")
         .start()
         .await?;
-    println!("{name}: waiting for the group");
+    println!("{name}: waiting for the cluster");
 
     let mut leadership = coordinator.leadership();
     let tell = async {
         while let Some(now) = leadership.next().await {
             match now.leader {
-                Some(leader) => println!("{name}: node {} leads in term {}", leader.node, now.term),
-                None => println!("{name}: nobody leads"),
+                Some(leader) => println!("{name}: node {} is the leader of term {}", leader.node, now.term),
+                None => println!("{name}: no leader is known"),
             }
         }
     };
@@ -63,7 +67,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let name = name.clone();
         async move {
             while guard.is_valid() {
-                println!("{name}: doing the leader's work, fencing number {}", guard.term());
+                println!(
+                    "{name}: running the leader's task, fencing token {}",
+                    guard.term()
+                );
                 sleep(Duration::from_secs(1)).await;
             }
         }
@@ -76,7 +83,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     coordinator.shutdown().await;
     match fault {
-        // The process should end, so that the others know at once.
+        // Exit, so that the other replicas detect the failure immediately.
         Some(fault) => Err(quorate::chain(&*fault).into()),
         None => Ok(()),
     }

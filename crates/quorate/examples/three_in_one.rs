@@ -1,7 +1,7 @@
-//! A whole group of three replicas inside one program, and work that only its leader does.
+//! Runs a cluster of three replicas in one process, with a task that runs on the leader only.
 //!
-//! `cargo run -p quorate --example three_in_one` forms the group in a temporary directory, lets the leader count for a moment,
-//! stops the leader, shows that another goes on with a higher fencing number, and ends.
+//! `cargo run -p quorate --example three_in_one` forms the cluster in a temporary directory, runs the task
+//! briefly, stops the leader, and shows that another replica continues with a higher fencing token.
 
 use std::error::Error;
 use std::time::Duration;
@@ -20,16 +20,16 @@ fn replica(number: u16) -> Result<Listed, Box<dyn Error>> {
     })
 }
 
-/// Reports three steps of the leader's work, each confirmed by a majority first.
+/// The leader's task: reports numbered steps, and confirms its leadership with a majority before each.
 async fn lead(guard: LeaderGuard, name: String, steps: mpsc::Sender<String>) {
     for step in 1.. {
         if let Err(why) = guard.confirm(Duration::from_secs(1)).await {
-            println!("{name} stops its work: {why}");
+            println!("{name} stops its task: {why}");
             return;
         }
         if steps
             .send(format!(
-                "{name} leads with fencing number {}, step {step}",
+                "{name} is the leader with fencing token {}, step {step}",
                 guard.term()
             ))
             .await
@@ -62,7 +62,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for coordinator in &group {
         coordinator.ready().await?;
     }
-    println!("the group is ready");
+    println!("the cluster is ready");
 
     // One task per replica; only the leader's does anything.
     let mut tasks = Vec::new();
@@ -84,13 +84,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     drop(steps);
 
     for _ in 0..3 {
-        println!("{}", seen.recv().await.ok_or("nobody leads")?);
+        println!("{}", seen.recv().await.ok_or("no leader reported a step")?);
     }
-    let line = seen.recv().await.ok_or("nobody leads")?;
+    let line = seen.recv().await.ok_or("no leader reported a step")?;
     let leader = tasks
         .iter()
         .position(|(name, ..)| line.starts_with(name.as_str()))
-        .ok_or("who is that?")?;
+        .ok_or("the step names an unknown replica")?;
     let (name, stop, task) = tasks.swap_remove(leader);
     println!("stopping {name}");
     drop(stop);

@@ -1,6 +1,6 @@
-//! How a coordinator is told what to be, and its start.
+//! The settings of a coordinator, and its startup.
 //!
-//! Promises: what is wrong with the settings is told before anything is opened; then the order of [`Builder::start`].
+//! [`Builder::start`] validates all settings before it opens a port or a file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::listen::{self, Bound};
 /// A session whose stream broke dies after this, unless its worker resumes it.
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 
-/// Settings of a [`Coordinator`].
+/// The settings of a [`Coordinator`]. Create it with [`Coordinator::builder`].
 #[derive(Clone)]
 #[must_use = "a builder does nothing until `start` is called"]
 pub struct Builder {
@@ -76,34 +76,38 @@ impl Builder {
         }
     }
 
-    /// This replica's name; one of the listed ones. Required.
+    /// Sets this replica's name, which must be in [`Self::replicas`]. Required.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// All replicas that form the group at first: one, three or five; the same list at each of them. Required.
+    /// Sets the initial members of the cluster: one, three or five. Every replica needs the same list.
+    /// Required.
     pub fn replicas(mut self, replicas: impl IntoIterator<Item = Listed>) -> Self {
         self.replicas = replicas.into_iter().collect();
         self
     }
 
-    /// Whether the replica only joins a running cluster and never forms one; its list then names itself and members of that
-    /// cluster, and may have any length. False by default: a replica with an empty directory joins when one of those listed
-    /// has a cluster, and otherwise forms one with them.
+    /// If true, the replica only joins a running cluster and never forms a new one. [`Self::replicas`] then
+    /// lists this replica and one or more members of that cluster.
+    ///
+    /// The default is false: a replica with an empty data directory joins the cluster of the listed replicas
+    /// if they have one, and otherwise forms a new cluster with them.
     pub fn joins(mut self, joins: bool) -> Self {
         self.joins = joins;
         self
     }
 
-    /// The directory of the replica's data; made when it is missing. This or [`Self::store`] is required; the last one
-    /// counts.
+    /// Sets the data directory, which is created if it does not exist. Either this or [`Self::store`] is
+    /// required; the last call wins.
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.data = Some(Data::Directory(path.into()));
         self
     }
 
-    /// A store that is open already: a [`MemoryStore`](quorate_store::MemoryStore), for example. The coordinator closes it.
+    /// Uses a store that is already open, such as a [`MemoryStore`](quorate_store::MemoryStore), instead of a
+    /// data directory. The coordinator closes the store when it shuts down.
     pub fn store(mut self, store: Arc<dyn Store>) -> Self {
         self.data = Some(Data::Given(store));
         self
@@ -115,112 +119,123 @@ impl Builder {
         self
     }
 
-    /// `host:port` of probes, metrics and the status page; off by default. Port 0 takes a free one, see
-    /// [`Coordinator::http_address`].
+    /// Serves health probes, metrics and the status page at this `host:port`. Off by default. Port 0 picks a
+    /// free port; see [`Coordinator::http_address`].
     pub fn http(mut self, address: impl Into<String>) -> Self {
         self.http = Some(address.into());
         self
     }
 
-    /// Timeouts; [`Profile::Zone`] by default.
+    /// Sets the heartbeat and election timeouts. The default is [`Profile::Zone`].
     pub fn profile(mut self, profile: Profile) -> Self {
         self.profile = profile;
         self
     }
 
-    /// How often snapshots are taken.
+    /// Sets how often snapshots are taken.
     pub fn snapshot(mut self, every: SnapshotEvery) -> Self {
         self.snapshot = every;
         self
     }
 
-    /// A session whose stream broke dies after this, unless its worker resumes it; one second by default.
+    /// Sets how long a worker has to resume its session after its stream breaks, before the session expires.
+    /// The default is one second.
     pub fn session_grace(mut self, grace: Duration) -> Self {
         self.session_grace = grace;
         self
     }
 
-    /// How much of the history of etcd's keys is kept; all of it by default, until a client compacts. The same at each replica:
-    /// what counts is what the leader was told.
+    /// Sets how much history of etcd keys is kept. By default all of it is kept until a client compacts. Use
+    /// the same value on every replica: the current leader's value applies.
     pub fn auto_compaction(mut self, compaction: Option<AutoCompaction>) -> Self {
         self.compaction = compaction;
         self
     }
 
-    /// What becomes of etcd's leases whose keepers are gone, and how long leases live at most; as in etcd by default. The same at
-    /// all replicas.
+    /// Sets the policy for etcd leases: early revocation when the holder disconnects, and a maximum TTL. By
+    /// default leases behave as in etcd. Use the same policy on every replica.
     pub fn leases(mut self, policy: LeasePolicy) -> Self {
         self.etcd.leases = policy;
         self
     }
 
-    /// Operations that a transaction of etcd's may have at this replica; 128 by default.
+    /// Sets the maximum number of operations in an etcd transaction sent to this replica. The default is 128.
     pub fn txn_ops_max(mut self, ops: usize) -> Self {
         self.etcd.txn_ops_max = ops;
         self
     }
 
-    /// Memory that etcd's keys may take, with all versions that can be read; puts are refused beyond. `None`, the default, is half of what the
-    /// process may have, because a replica that starts has its snapshot in memory beside the state.
+    /// Sets the memory quota for etcd keys and their history. Puts are rejected once it is reached.
+    ///
+    /// `None`, the default, is half of the memory available to the process, because a starting replica holds
+    /// both its snapshot and its state in memory.
     pub fn kv_quota_bytes(mut self, bytes: Option<u64>) -> Self {
         self.kv_quota_bytes = bytes;
         self
     }
 
-    /// The version that status shows; this crate's by default.
+    /// Sets the version shown in the status. The default is this crate's version.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.version = version.into();
         self
     }
 
-    /// Serves clients on this runtime, so that consensus does not wait behind them: when thousands come at once, heartbeats would be late, another
-    /// leader elected, and all of them come again. By default everything runs where the coordinator is started. The runtime has to
-    /// outlive the coordinator.
+    /// Serves clients on a separate runtime, so that client load does not delay Raft. On a shared runtime,
+    /// thousands of clients connecting at once can delay heartbeats and cause an election, after which they
+    /// all reconnect.
+    ///
+    /// By default everything runs on the runtime that calls [`Self::start`]. The runtime must outlive the
+    /// coordinator.
     pub fn clients_on(mut self, runtime: Handle) -> Self {
         self.options.runtime = Some(runtime);
         self
     }
 
-    /// How long [`Coordinator::shutdown`] waits for clients' calls to end; five seconds by default.
+    /// Sets how long [`Coordinator::shutdown`] waits for client requests in flight. The default is five
+    /// seconds.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.options.drain_timeout = timeout;
         self
     }
 
-    /// Speaks TLS on the three ports: with the other replicas mutually, and with clients. All replicas do, or none. The
-    /// files are read again when they change. The HTTP side stays without.
+    /// Enables TLS on the client, peer and liveness ports; replicas authenticate each other with mutual TLS.
+    /// Enable it on all replicas or on none. The files are reloaded when they change. The HTTP port does not
+    /// use TLS.
     pub fn tls(mut self, files: ReplicaFiles) -> Self {
         self.tls = Some(files);
         self
     }
 
-    /// Dials and listens through this network instead of TCP.
+    /// Uses this network instead of TCP, for example in a simulation.
     pub fn network(mut self, network: Arc<dyn Network>) -> Self {
         self.network = network;
         self
     }
 
-    /// Tells the time of day by this clock instead of the system's.
+    /// Uses this wall clock instead of the system's.
     pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = clock;
         self
     }
 
-    /// Checks the settings as [`Self::start`] does first, the files for TLS among them, and opens nothing.
+    /// Validates the settings, including the TLS files, as [`Self::start`] does. Opens no port and no store.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// [`StartError`] if a setting is invalid.
     pub fn check(&self) -> Result<(), StartError> {
         let (config, _) = self.checked()?;
         self.secured(&entry(&config)).map(drop)
     }
 
-    /// Starts the coordinator: the liveness listener is bound first, then the other listeners, then the store is opened,
-    /// then the replica starts and serves. It returns as soon as peers and clients are answered; becoming part of the group
-    /// goes on in the background, see [`Coordinator::ready`].
+    /// Starts the coordinator.
+    ///
+    /// Binds the liveness port and then the other ports, opens the store, and starts the replica. Returns as
+    /// soon as the replica responds to peers and clients. Forming or joining the cluster continues in the
+    /// background; wait for it with [`Coordinator::ready`].
     ///
     /// # Errors
-    /// [`StartError`]; nothing is left behind then.
+    /// [`StartError`] if a setting is invalid, or a port or the store cannot be opened. Everything that was
+    /// already opened is closed again.
     pub async fn start(self) -> Result<Coordinator, StartError> {
         let (config, data) = self.checked()?;
         let entry = entry(&config);

@@ -1,4 +1,4 @@
-//! A running coordinator, and its end.
+//! A running coordinator and its shutdown.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use tokio::task::JoinSet;
 
 use crate::builder::Builder;
 
-/// A replica of the coordinator, running in this process.
+/// A Quorate replica running in this process, with its client and HTTP servers.
 ///
-/// Stop it with [`Self::shutdown`]. When it is dropped instead, its clients are cut off at once, but the replica goes on
-/// taking part in its group until the runtime ends.
+/// Stop it with [`Self::shutdown`]. Dropping it instead disconnects its clients immediately, but the replica
+/// keeps participating in the cluster until the runtime ends.
 pub struct Coordinator {
     replica: Replica,
     server: Server,
@@ -51,25 +51,25 @@ impl Coordinator {
         }
     }
 
-    /// Settings for a coordinator.
+    /// Returns a builder with the default settings.
     pub fn builder() -> Builder {
         Builder::new()
     }
 
-    /// This replica as its group lists it.
+    /// Returns this replica's entry in the list of replicas.
     #[must_use]
     pub fn listed(&self) -> &Listed {
         &self.entry
     }
 
-    /// Where probes, metrics and the status page are, as bound.
+    /// Returns the bound address of the HTTP server (probes, metrics and status page), if it is enabled.
     #[must_use]
     pub fn http_address(&self) -> Option<&str> {
         self.http_address.as_deref()
     }
 
-    /// Waits until clients may be sent here: the replica is part of its group, has caught up, and knows the leader or is
-    /// it.
+    /// Waits until the replica is ready for clients: it is a voter in the cluster, has caught up, and knows
+    /// the leader or is the leader.
     ///
     /// # Errors
     /// The fault that stopped the replica.
@@ -77,14 +77,17 @@ impl Coordinator {
         self.replica.ready().await
     }
 
-    /// Who leads, as this replica knows it: now, then at every change. A slow reader misses what was in between, never the
-    /// newest. Ends with the replica.
+    /// Returns a stream of this replica's view of the leadership: the current value, then each change. A slow
+    /// reader may skip intermediate values but always gets the latest. The stream ends with the replica.
     pub fn leadership(&self) -> impl Stream<Item = Leadership> + Send + Unpin + use<> {
         values(self.replica.leadership())
     }
 
-    /// Waits for the fault that stops this replica: a failed disk, damage, a broken invariant. The replica serves nothing
-    /// after it. End the process then, or at least shut this coordinator down: its peers wait for its death.
+    /// Waits for a fault that stops this replica, such as a disk failure, corruption or a broken invariant.
+    /// Never completes if there is no fault.
+    ///
+    /// The replica serves no requests after a fault. Exit the process, or at least call [`Self::shutdown`],
+    /// so that its peers detect the failure immediately.
     pub async fn fault(&self) -> Arc<Fault> {
         let mut faults = self.replica.fault();
         loop {
@@ -99,14 +102,16 @@ impl Coordinator {
         }
     }
 
-    /// The replica itself: its verbs, status and metrics.
+    /// Returns the underlying replica, for reads, writes, status and metrics.
     #[must_use]
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
 
-    /// Stops in order: readiness off, leadership handed over while clients are still served and told of it, calls drained,
-    /// the clients' port closed, then the replica, whose liveness listener closes last.
+    /// Shuts down gracefully.
+    ///
+    /// In order: reports not ready, transfers leadership while still serving and redirecting clients, drains
+    /// requests in flight, closes the client port, and stops the replica. The liveness port closes last.
     pub async fn shutdown(mut self) {
         tracing::info!(name = %self.entry.name, "replica stopping");
         self.replica.prepare_stop().await;

@@ -1,4 +1,4 @@
-//! Why a coordinator did not start: one line each, which says what to do.
+//! Startup errors. Each message is one line that says what to do.
 
 use std::fmt;
 use std::io;
@@ -9,46 +9,46 @@ use quorate_store::OpenError;
 use quorate_tls::TlsError;
 use quorate_types::{MemberName, NameError};
 
-/// See the module. Nothing was left behind: what had been opened is closed again.
+/// Why a coordinator did not start. Everything that was already opened has been closed again.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// No name was given.
     #[error("the replica has no name; give it one of the names in the list of replicas")]
     NoName,
-    /// The name is none.
+    /// The name is not a valid replica name.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The list of replicas cannot be used.
+    /// The list of replicas is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// An address in the list has no port that others could dial.
+    /// An address in the list has port 0, which other replicas cannot connect to.
     #[error(
         "the address {address} of replica {name} has port 0; list the port that the other replicas connect \
          to"
     )]
     PortZero {
-        /// Whose.
+        /// The replica that the address belongs to.
         name: MemberName,
         /// The address.
         address: String,
     },
-    /// The policy of leases would cost living clients theirs.
+    /// A value of the lease policy is out of range.
     #[error(transparent)]
     Leases(#[from] LeasePolicyError),
-    /// There is nowhere to put the data.
+    /// Neither a data directory nor a store was given.
     #[error("no data directory is set; give a data directory")]
     NoStore,
-    /// A file for TLS cannot be used.
+    /// A TLS file cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// An address cannot be listened on.
+    /// A port cannot be bound.
     #[error("{}", listen_text(.what, .address, .cause))]
     Listen {
-        /// What for.
+        /// The purpose of the port.
         what: Port,
         /// `host:port`.
         address: String,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         cause: io::Error,
     },
@@ -57,7 +57,7 @@ pub enum StartError {
     Store(#[from] OpenError),
 }
 
-/// What a port is for.
+/// The purpose of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Port {
     /// Clients (gRPC).

@@ -1,10 +1,12 @@
-//! Work that only the leader does.
+//! Running a task only on the leader.
 //!
-//! Promises: [`Coordinator::while_leader`] starts the work when this replica leads and has applied everything that earlier leaders
-//! acknowledged, and drops it at the first sign that it no longer does; at most one run of it goes on here at a time. Left out
-//! on purpose, because no program can have it: that no other replica has begun while the last steps of this one are still
-//! under way. A process that is paused does not notice that it was replaced. So whatever the work changes outside must be
-//! fenced by [`LeaderGuard::term`], or be preceded by [`LeaderGuard::confirm`] where a late step does no harm.
+//! [`Coordinator::while_leader`] starts the task once this replica is the leader and has applied everything
+//! that earlier leaders acknowledged. It drops the task as soon as the replica learns that it lost
+//! leadership. At most one instance runs on this replica at a time.
+//!
+//! Instances on different replicas can overlap, because a paused process does not notice that it was
+//! replaced. Fence external writes with [`LeaderGuard::term`], or call [`LeaderGuard::confirm`] first where a
+//! late write is harmless.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -17,7 +19,8 @@ use tokio::time::Instant;
 
 use crate::coordinator::Coordinator;
 
-/// Proof of a leadership, for work that depends on it. Cheap to clone.
+/// A handle to one term of this replica's leadership, passed to the task of [`Coordinator::while_leader`].
+/// Cheap to clone.
 #[derive(Clone)]
 pub struct LeaderGuard {
     term: Term,
@@ -25,31 +28,32 @@ pub struct LeaderGuard {
     leadership: watch::Receiver<Leadership>,
 }
 
-/// This replica no longer leads in the guard's term, or cannot prove it.
+/// This replica is no longer the leader of the guard's term, or cannot confirm that it is.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NotLeading {
-    /// Another term has begun, or this replica has stopped to present itself as the leader.
+    /// A new term has begun, or this replica has stepped down or stopped.
     #[error("this replica is no longer the leader of term {0}")]
     Lost(Term),
-    /// No majority confirmed it in time.
+    /// No majority confirmed the leadership in time.
     #[error("no majority confirmed the leadership of term {term}: {cause:?}")]
     Unconfirmed {
         /// The guard's term.
         term: Term,
-        /// Why not.
+        /// Why the confirmation failed.
         cause: Arc<Unavailable>,
     },
 }
 
 impl LeaderGuard {
-    /// The fencing number: every later leader's is higher. A system that remembers the highest number it was given and
-    /// refuses lower ones is safe from a leader that does not know that it was replaced.
+    /// Returns the term, for use as a fencing token: every later leader has a higher one. An external system
+    /// that remembers the highest token it has seen and rejects lower ones is safe from a deposed leader.
     #[must_use]
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// This replica leads in this term as far as it knows itself; costs nothing and proves nothing about others.
+    /// Returns whether this replica still considers itself the leader of this term. This is a cheap local
+    /// check; another replica may already have taken over.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         leads(&self.leadership.borrow(), self.term)
@@ -62,10 +66,11 @@ impl LeaderGuard {
         let _ = leadership.wait_for(|now| !leads(now, self.term)).await;
     }
 
-    /// Proves by an exchange with a majority that this replica led in this term at a moment after the call.
+    /// Confirms with a majority that this replica was the leader of this term at some point after the call
+    /// began. `patience` is the timeout.
     ///
     /// # Errors
-    /// [`NotLeading`]; stop the work then.
+    /// [`NotLeading`] if leadership was lost or could not be confirmed. The task should then stop.
     pub async fn confirm(&self, patience: Duration) -> Result<(), NotLeading> {
         match self.replica.confirm_leadership(Instant::now() + patience).await {
             Ok(term) if term == self.term => Ok(()),
@@ -90,9 +95,12 @@ impl std::fmt::Debug for LeaderGuard {
 }
 
 impl Coordinator {
-    /// Runs `work` whenever this replica leads, once for each of its terms, and drops it when the leadership is lost. Work
-    /// that ends early is not started again in the same term. Returns when the replica stops; drop the future to end it
-    /// before.
+    /// Runs `work` whenever this replica is the leader, once per term, and drops its future when leadership
+    /// is lost. If `work` finishes early, it is not restarted in the same term. Returns when the replica
+    /// stops; drop the returned future to stop sooner.
+    ///
+    /// A deposed leader may keep running `work` briefly while its successor starts. Fence external writes
+    /// with [`LeaderGuard::term`].
     pub async fn while_leader<W, F>(&self, mut work: W)
     where
         W: FnMut(LeaderGuard) -> F,

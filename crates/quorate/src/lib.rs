@@ -1,16 +1,19 @@
-//! A whole coordinator replica in your process: what `quorate serve` runs, without the command line.
+//! Runs a Quorate replica inside your own process: the server behind `quorate serve`, as a library.
 //!
-//! Promises: [`Builder::start`] either gives a replica that answers its peers and its clients, or one clear error and
-//! nothing left behind; [`Coordinator::shutdown`] stops in an order in which no client's call fails while another replica
-//! can take over. Nothing here is global: several coordinators run in one process. Left out on purpose: flags, files of
-//! configuration, signals, logging, and what to do after a fault (end the process, most likely; see [`Coordinator::fault`]).
+//! Configure a replica with [`Coordinator::builder`] and start it with [`Builder::start`]. It then serves the
+//! etcd API and Quorate's own gRPC API. [`Coordinator::while_leader`] runs your code on the leader only, and
+//! [`Coordinator::shutdown`] transfers leadership before it stops, so that clients can move to another
+//! replica. There is no global state: several coordinators can run in one process.
+//!
+//! Your program handles flags, configuration files, signals and the `tracing` subscriber. It should also wait
+//! for [`Coordinator::fault`] and exit when a fault occurs.
 //!
 //! ```no_run
 //! use quorate::{Coordinator, Listed, MemberName};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let replica = |name: &str| Listed {
-//!     name: MemberName::new(name).expect("a good name"),
+//!     name: MemberName::new(name).expect("a valid name"),
 //!     client_address: format!("{name}.quorate:2379"),
 //!     peer_address: format!("{name}.quorate:2380"),
 //!     liveness_address: format!("{name}.quorate:2382"),
@@ -23,7 +26,7 @@
 //!     .start()
 //!     .await?;
 //! coordinator.ready().await?;
-//! // ... until it is time to go:
+//! // Run your program, then:
 //! coordinator.shutdown().await;
 //! # Ok(())
 //! # }
@@ -40,13 +43,13 @@ pub use coordinator::Coordinator;
 pub use error::StartError;
 pub use leading::{LeaderGuard, NotLeading};
 
-/// Backups as files, and new clusters out of them; a running replica takes one with [`Replica::backup`].
+/// Inspects backup files and restores new clusters from them. [`Replica::backup`] takes a backup.
 pub mod backup {
     pub use quorate_replica::machine::Counts;
     pub use quorate_replica::{Backup, BackupContents, BackupError, Restored, inspect, restore};
 }
 
-/// A new cluster of one out of a surviving replica's directory, when the quorum is lost for good.
+/// Recovers from a permanent loss of quorum: turns a surviving replica's data directory into a cluster of one.
 pub mod recovery {
     pub use quorate_replica::{RecoverError, Recovered, Recovery};
     pub use quorate_store::{Identity, LogState};

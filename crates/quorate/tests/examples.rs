@@ -78,7 +78,7 @@ impl Running {
 
 /// The fencing number at the end of a line, or before a comma.
 fn fencing_number(line: &str) -> u64 {
-    let number = line.split("fencing number ").nth(1).unwrap();
+    let number = line.split("fencing token ").nth(1).unwrap();
     number.split(',').next().unwrap().parse().unwrap()
 }
 
@@ -86,10 +86,10 @@ fn fencing_number(line: &str) -> u64 {
 async fn three_in_one_hands_its_leaders_work_over() {
     let directory = tempfile::tempdir().unwrap();
     let mut program = Running::start("three_in_one", &[], directory.path());
-    program.until("the group is ready").await;
-    let first = program.until("fencing number").await;
+    program.until("the cluster is ready").await;
+    let first = program.until("fencing token").await;
     program.until("stopping ").await;
-    let second = program.until("fencing number").await;
+    let second = program.until("fencing token").await;
     assert!(
         fencing_number(&second) > fencing_number(&first),
         "{first}, then {second}"
@@ -111,7 +111,7 @@ async fn one_per_process_survives_the_death_of_its_leader() {
     let (line, _, _) = {
         let working = programs
             .iter_mut()
-            .map(|program| Box::pin(program.until("fencing number")));
+            .map(|program| Box::pin(program.until("fencing token")));
         timeout(LONG, futures_util::future::select_all(working))
             .await
             .expect("somebody leads")
@@ -123,7 +123,7 @@ async fn one_per_process_survives_the_death_of_its_leader() {
     let (next, _, _) = {
         let working = programs
             .iter_mut()
-            .map(|program| Box::pin(program.until("fencing number")));
+            .map(|program| Box::pin(program.until("fencing token")));
         timeout(LONG, futures_util::future::select_all(working))
             .await
             .expect("another takes over")

@@ -38,29 +38,29 @@ pub struct ReplicaConfig {
     pub version: String,
 }
 
-/// How much of the history of etcd's keys a leader keeps; it compacts the rest by itself.
+/// How much history of etcd keys to keep. The leader compacts the rest automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// What was overwritten or deleted within this time, and a bit more; at least a second.
+    /// Keeps the revisions that were overwritten or deleted within a time window, and slightly more.
     Periodic {
-        /// How long.
+        /// The length of the window; at least one second.
         retention: Duration,
     },
-    /// The newest revisions.
+    /// Keeps a number of the newest revisions.
     Revisions {
-        /// How many.
+        /// The number of revisions to keep.
         keep: u64,
     },
 }
 
-/// One replica of the static list.
+/// One entry in the configured list of replicas.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listed {
-    /// Its name.
+    /// The replica's name.
     pub name: MemberName,
-    /// `host:port` of the peer protocol, as the others reach it.
+    /// `host:port` at which other replicas reach it for Raft traffic.
     pub peer_address: String,
-    /// `host:port` of the liveness links.
+    /// `host:port` for liveness links, the connections by which other replicas detect that it crashed.
     pub liveness_address: String,
     /// `host:port` for clients.
     pub client_address: String,
@@ -84,21 +84,21 @@ pub struct Surroundings {
     pub clock: Arc<dyn Clock>,
 }
 
-/// Why a configuration cannot be used.
+/// Why a list of replicas is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// Not one, three or five.
+    /// The list does not have one, three or five replicas.
     #[error(
         "{0} replicas are listed; list 1, 3 or 5 (an even number tolerates no more failures than the odd one below)"
     )]
     GroupSize(usize),
-    /// There is nobody to join.
+    /// A joining replica lists no other replica.
     #[error(
         "a joining replica needs a member to contact; list this replica and at least one member of the \
          cluster"
     )]
     NobodyToJoin,
-    /// A name stands twice.
+    /// A name is listed twice.
     #[error("the replica {0} is listed twice; names must differ")]
     NameTwice(MemberName),
     /// The replica itself is not listed.
@@ -107,13 +107,13 @@ pub enum ConfigError {
     /// An address is malformed.
     #[error("an address of replica {name} is malformed")]
     Address {
-        /// Whose.
+        /// The replica that the address belongs to.
         name: MemberName,
         /// What is wrong.
         #[source]
         cause: AddressError,
     },
-    /// Two addresses are the same.
+    /// An address is listed twice.
     #[error("the address {0} is listed twice; every listener needs its own")]
     AddressTwice(String),
 }

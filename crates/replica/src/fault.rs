@@ -9,52 +9,55 @@ use quorate_store::StoreError;
 use quorate_types::{Index, NodeId};
 use tokio::sync::watch;
 
-/// See the module.
+/// A fatal error that stops a replica, such as a disk failure or a diverged state.
+///
+/// After a fault the replica accepts no proposals and serves no reads. Its process should exit, so that its
+/// peers detect the failure immediately.
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
-    /// The durable side failed.
+    /// The store failed.
     #[error("the store failed")]
     Store(#[source] StoreError),
     /// A committed entry cannot be applied.
     #[error("the entry at index {index} cannot be applied")]
     Machine {
-        /// The entry.
+        /// The index of the entry.
         index: Index,
-        /// Why not.
+        /// The state machine's error.
         #[source]
         cause: quorate_machine::Fault,
     },
     /// A snapshot cannot be restored.
     #[error("a snapshot cannot be restored: {why}")]
     Snapshot {
-        /// Why not.
+        /// The reason.
         why: String,
     },
-    /// A majority of the group has another state at this index.
+    /// This replica's state differs from that of a majority.
     #[error(
         "this replica's state differs from that of a majority at index {index}: its memory, disk or binary \
          is faulty; wipe its data directory and let it join again"
     )]
     Diverged {
-        /// The index of the comparison.
+        /// The log index at which the states were compared.
         index: Index,
     },
-    /// The consensus stopped.
+    /// Raft stopped with a fatal error.
     #[error("Raft stopped: {why}")]
     Raft {
-        /// openraft's words.
+        /// The error from openraft.
         why: String,
     },
-    /// The group goes on without this replica.
+    /// This replica was removed from its cluster.
     #[error(
         "this replica (node {node}) was removed from its cluster, and node ids are never reused; leave it \
          stopped, or delete its data directory to let it join as a new member"
     )]
     Removed {
-        /// What it was.
+        /// The node id that it had.
         node: NodeId,
     },
-    /// This replica cannot be part of the group it finds.
+    /// The data directory belongs to another replica or another cluster.
     #[error("{why}")]
     Formation {
         /// What is wrong and what to do.
@@ -93,7 +96,7 @@ impl Faults {
     }
 }
 
-/// A fault and all its causes in one line, for logs and for people.
+/// Formats an error and all its causes as one line.
 #[must_use]
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();

@@ -23,20 +23,21 @@ use crate::metrics::Metrics;
 use crate::raft::membership::name_of;
 use crate::raft::types::{Membership, Raft, Vote};
 
-/// Who leads.
+/// A replica's view of who the leader is.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leadership {
     /// The highest term that this replica has seen.
     pub term: Term,
-    /// Absent while nobody is known to lead.
+    /// The leader, or `None` if no leader is known.
     pub leader: Option<Leader>,
-    /// It is this replica.
+    /// Whether this replica is the leader.
     pub is_me: bool,
-    /// It is this replica, and its first entry is applied: it may serve and do the leader's duties.
+    /// Whether this replica is the leader and has applied the first entry of its term, so that it can serve
+    /// requests.
     pub serving: bool,
 }
 
-/// The leader's whereabouts.
+/// The identity and address of the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
     /// Its node id.
@@ -48,18 +49,18 @@ pub struct Leader {
 /// Why leadership changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ChangeReason {
-    /// The group's first leader.
+    /// The cluster elected its first leader.
     Formation,
-    /// Witnesses agreed that the old leader's process is gone.
+    /// A majority saw the old leader's process end.
     Crash,
-    /// Heartbeats stopped coming.
+    /// The old leader's heartbeats stopped, and the election timeout passed.
     Timeout,
-    /// The old leader handed over.
+    /// The old leader transferred leadership.
     Transfer,
 }
 
 impl ChangeReason {
-    /// The label in metrics and in status output.
+    /// Returns the label used in metrics and in status output.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -71,20 +72,21 @@ impl ChangeReason {
     }
 }
 
-/// The last change of leader as this replica saw it.
+/// A leader change, as seen by this replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderChange {
     /// The new leader's term.
     pub term: Term,
     /// The new leader.
     pub node: NodeId,
-    /// How it came about.
+    /// Why the leader changed.
     pub reason: ChangeReason,
-    /// When this replica knew, Unix milliseconds.
+    /// When this replica learned of the new leader, in Unix milliseconds.
     pub at_unix_ms: u64,
-    /// From the first sign that the old leader was gone (or from knowing no leader) until then.
+    /// How long this replica knew of no leader before then.
     pub took: Duration,
-    /// The steps that this replica took part in, with moments of the machine's monotonic clock, nanoseconds.
+    /// The failover steps that this replica took part in, each with its time on the machine's monotonic
+    /// clock, in nanoseconds.
     pub steps: Vec<(Step, u64)>,
 }
 

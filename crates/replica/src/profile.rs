@@ -8,26 +8,26 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Where the replicas stand towards each other.
+/// A preset of heartbeat and election timeouts, chosen by the network distance between the replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Profile {
-    /// One rack or one machine: round trips below a millisecond, quick disks.
+    /// One rack or one machine: round trips below a millisecond, and fast disks.
     Lan,
     /// Availability zones of one region: round trips of a few milliseconds. The default.
     #[default]
     Zone,
-    /// Regions: round trips of tens of milliseconds.
+    /// Several regions: round trips of tens of milliseconds.
     Region,
 }
 
 /// The timeouts of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats.
+    /// The interval between heartbeats.
     pub heartbeat: Duration,
-    /// Shortest wait for a sign of the leader beyond the lease.
+    /// The shortest election timeout, which starts when the leader's lease has expired.
     pub election_min: Duration,
-    /// Longest such wait, and the lease.
+    /// The longest election timeout, and the duration of the leader's lease.
     pub election_max: Duration,
 }
 
@@ -35,10 +35,10 @@ pub struct Timing {
 const MARGIN: u32 = 10;
 
 impl Profile {
-    /// All of them, for help texts.
+    /// All profiles.
     pub const ALL: [Self; 3] = [Self::Lan, Self::Zone, Self::Region];
 
-    /// The profile's own timeouts.
+    /// Returns the timeouts of this profile.
     #[must_use]
     pub fn timing(self) -> Timing {
         let (heartbeat, min, max) = match self {
@@ -88,7 +88,7 @@ impl fmt::Display for Profile {
     }
 }
 
-/// A text that names no profile.
+/// The error for a string that is not the name of a profile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a profile; choose lan, zone or region")]
 pub struct UnknownProfile(String);

@@ -22,7 +22,7 @@ use quorate_types::{ClusterId, Index, Member, MemberName, Position, Term};
 use crate::backup::durable;
 use crate::config::Listed;
 
-/// A directory that can be recovered, locked.
+/// A surviving replica's data directory, locked and ready to be recovered into a new cluster of one.
 #[derive(Debug)]
 pub struct Recovery {
     directory: OfflineDirectory,
@@ -31,24 +31,24 @@ pub struct Recovery {
     members: Vec<Member>,
 }
 
-/// What the new cluster is.
+/// The result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
-    /// Its id.
+    /// The id of the new cluster.
     pub cluster: ClusterId,
     /// Its only member.
     pub member: Member,
-    /// Where what was there before is kept.
+    /// Where the previous contents of the directory are kept.
     pub kept: Option<PathBuf>,
 }
 
-/// Why nothing was recovered. Unless it says otherwise, the directory is as it was.
+/// Why a recovery failed. The directory is unchanged unless the error says otherwise.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// There is no data, a replica runs on it, or it is damaged.
+    /// The directory has no data, is in use, or is damaged.
     #[error("nothing can be recovered, and nothing was changed")]
     Open(#[from] OpenError),
-    /// It never was part of a cluster, or has received nothing.
+    /// The replica never joined a cluster, or received no log entries.
     #[error(
         "{path} holds no log entries: its replica has received nothing from its cluster; use another \
          replica's directory",
@@ -58,17 +58,17 @@ pub enum RecoverError {
         /// The directory.
         path: PathBuf,
     },
-    /// It is another replica's.
+    /// The directory belongs to another replica.
     #[error("{path} is the directory of replica {found}, not of {wanted}; correct the name or the directory", path = path.display())]
     OtherName {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The replica that it belongs to.
         found: MemberName,
-        /// Whose it should have been.
+        /// The replica that was requested.
         wanted: MemberName,
     },
-    /// Where the replica is reached is not known.
+    /// The replica's addresses are unknown.
     #[error(
         "the directory does not record the addresses of replica {name}; give them as a replica list with \
          one entry"
@@ -77,7 +77,7 @@ pub enum RecoverError {
         /// The replica.
         name: MemberName,
     },
-    /// The new data could not be put in place.
+    /// The new data could not be moved into place.
     #[error(transparent)]
     Place(OpenError),
     /// The new data could not be written.
@@ -86,10 +86,11 @@ pub enum RecoverError {
 }
 
 impl Recovery {
-    /// Reads and checks the directory of replica `name`, and keeps replicas away from it. Changes nothing. Blocks.
+    /// Locks, reads and verifies the data directory of replica `name`, without changing it. Blocks the
+    /// calling thread.
     ///
     /// # Errors
-    /// [`RecoverError`].
+    /// [`RecoverError`] if the directory cannot be recovered.
     pub fn open(data_dir: &Path, name: &MemberName) -> Result<Self, RecoverError> {
         let directory = OfflineDirectory::open(data_dir)?;
         let contents = directory.contents();
@@ -117,35 +118,35 @@ impl Recovery {
         })
     }
 
-    /// Whose directory it is, now.
+    /// Returns the identity of the directory before the recovery.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The members of its cluster, as far as they are known.
+    /// Returns the members of the old cluster, if they are known.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// Where its log stands.
+    /// Returns the state of the log.
     #[must_use]
     pub fn log(&self) -> LogState {
         self.directory.contents().log
     }
 
-    /// The last entry that it has.
+    /// Returns the position of the last log entry.
     #[must_use]
     pub fn last(&self) -> Position {
         self.last
     }
 
-    /// Makes the new cluster, whose only member is reached at `listed`, or else where it was reached before. Parts of it
-    /// block.
+    /// Creates the new cluster. Its only member gets the addresses in `listed`, or keeps its old ones. Every
+    /// entry in the log is kept, including uncommitted ones. Parts of it block the calling thread.
     ///
     /// # Errors
-    /// [`RecoverError`].
+    /// [`RecoverError`] if the addresses are unknown or the new data cannot be written.
     pub async fn run(self, listed: Option<&Listed>) -> Result<Recovered, RecoverError> {
         let state = self.log();
         let identity = Identity {

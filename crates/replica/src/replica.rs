@@ -50,7 +50,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// of their gap was 15 ms with it and 18 to 23 without, on two cores (40 rounds each, twice).
 const STAYS_ON: Duration = Duration::from_millis(150);
 
-/// One running member; cheap to clone.
+/// A handle to a running replica. Cheap to clone.
 #[derive(Clone)]
 pub struct Replica {
     inner: Arc<Inner>,
@@ -77,18 +77,18 @@ pub(crate) struct Inner {
     stopped: Mutex<bool>,
 }
 
-/// A state that may be old, and what is known of its age.
+/// A possibly stale state, with what is known about its age.
 #[derive(Clone)]
 pub struct Stale {
     /// The state.
     pub image: Image,
-    /// How long ago this replica last heard from the leader; zero on the leader itself, absent when it never did, or is far behind.
-    /// While the network is healthy the state is at most this old.
+    /// Time since this replica last heard from the leader: zero on the leader, `None` if it never has or is
+    /// far behind. While the network is healthy, the state is at most this old.
     pub leader_contact: Option<Duration>,
 }
 
 impl Replica {
-    /// Starts a replica on `store`. `config` must be [`ReplicaConfig::checked`].
+    /// Starts a replica on `store`. `config` must come from [`ReplicaConfig::checked`].
     pub async fn start(
         config: ReplicaConfig,
         store: Arc<dyn Store>,
@@ -166,10 +166,12 @@ impl Replica {
         self.inner.formed.group().ok_or_else(not_yet)
     }
 
-    /// Proposes a command and waits for its outcome, until `deadline`.
+    /// Proposes a command on the leader and waits for its outcome, until `deadline`. A command with a request
+    /// id is executed at most once.
     ///
     /// # Errors
-    /// [`Unavailable`] says whether the command can have been executed. A refusal is not an error but an outcome.
+    /// [`Unavailable`], which tells whether the command may have been executed. A command that the state
+    /// machine rejects is not an error here: the rejection is its outcome.
     pub async fn propose(
         &self,
         command: &Command,
@@ -179,10 +181,11 @@ impl Replica {
         self.group()?.proposer.propose(command, request, deadline).await
     }
 
-    /// A state that includes everything acknowledged anywhere before this call.
+    /// Linearizable read on the leader: returns a state that includes every write acknowledged before this
+    /// call.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// [`Unavailable`] if this replica is not the leader or cannot confirm that it is.
     pub async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
         let group = self.group()?;
         quorate_types::sabotage!(NoReadBarrier => return Ok(group.published.image()););
@@ -190,13 +193,14 @@ impl Replica {
         Ok(group.published.image_with(passage.index))
     }
 
-    /// Proposes a command wherever the leader is, and waits until its outcome is known and can be seen at this replica.
-    /// Gives the outcome and the command's index in the log. It never acts twice, also when the leader changes meanwhile;
-    /// while nobody leads it waits, until `deadline`.
+    /// Proposes a command from any replica, forwarding it to the leader, and waits until its outcome is
+    /// visible on this replica. Returns the outcome and the command's log index. The command is executed at
+    /// most once, even across a leader change. If there is no leader, waits for one until `deadline`.
     ///
     /// # Errors
-    /// [`Unavailable`] says whether the command can have been executed. It has no request id to repeat it with: after an
-    /// unknown outcome, look. A refusal is not an error but an outcome.
+    /// [`Unavailable`], which tells whether the command may have been executed. There is no request id to
+    /// retry with, so after an unknown outcome, read the state to find out. A rejection by the state machine
+    /// is an outcome, not an error.
     pub async fn propose_anywhere(
         &self,
         command: Command,
@@ -205,17 +209,19 @@ impl Replica {
         self.group()?.forwarder.propose(&command, deadline).await
     }
 
-    /// A state that includes everything acknowledged anywhere before this call, at any replica; while nobody leads it
-    /// waits, until `deadline`.
+    /// Linearizable read on any replica: returns a state that includes every write acknowledged before this
+    /// call. If there is no leader, waits for one until `deadline`.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// [`Unavailable`] if the read cannot be confirmed in time.
     pub async fn read_anywhere(&self, deadline: Instant) -> Result<Image, Unavailable> {
         self.group()?.forwarder.read(deadline).await
     }
 
-    /// The room for etcd's keys in this replica's state, roughly; it costs next to nothing. Whoever takes clients' writes refuses them while it is
-    /// full: the replica itself does not, and commands that free memory go on.
+    /// Returns the approximate memory use of etcd keys on this replica, and the quota. Cheap.
+    ///
+    /// The replica does not enforce the quota. The caller that accepts client writes must reject them while
+    /// the quota is reached, except commands that free memory.
     #[must_use]
     pub fn kv_space(&self) -> KvSpace {
         let unformed = KvSpace {
@@ -225,11 +231,11 @@ impl Replica {
         self.group().map_or(unformed, |group| group.published.kv_space())
     }
 
-    /// Renews a lease of etcd's as of now, wherever the leader is; `None` when there is no such lease. While nobody leads it
-    /// waits, until `deadline`.
+    /// Renews an etcd lease from any replica. Returns `None` if the lease does not exist. If there is no
+    /// leader, waits for one until `deadline`.
     ///
     /// # Errors
-    /// [`Unavailable`]; renewing again is harmless.
+    /// [`Unavailable`]. It is safe to retry.
     pub async fn renew_kv_lease(
         &self,
         lease: i64,
@@ -238,11 +244,11 @@ impl Replica {
         self.renew_kv_lease_by(0, lease, deadline).await
     }
 
-    /// As [`Self::renew_kv_lease`], for a client on this connection: a number by chance, of its own for each connection, or 0. It
-    /// is what [`Self::keeper_news`] are told by.
+    /// Like [`Self::renew_kv_lease`], but records which client connection renewed the lease. `connection` is
+    /// a random id that is unique to the connection, or 0 if unknown. [`Self::keeper_news`] uses the same id.
     ///
     /// # Errors
-    /// [`Unavailable`]; renewing again is harmless.
+    /// [`Unavailable`]. It is safe to retry.
     pub async fn renew_kv_lease_by(
         &self,
         connection: u64,
@@ -257,26 +263,29 @@ impl Replica {
         self.group()?.forwarder.lease_time(question, deadline).await
     }
 
-    /// Tells whoever leads what happened on a client's connection. While nobody leads it waits, until `deadline`. A later leader
-    /// does not know it: tell again what still matters.
+    /// Reports an event on a lease holder's connection to the leader. If there is no leader, waits for one
+    /// until `deadline`. The report is not replicated, so send it again after a leader change if it still
+    /// matters.
     ///
     /// # Errors
-    /// [`Unavailable`]; telling it again is harmless.
+    /// [`Unavailable`]. It is safe to retry.
     pub async fn keeper_news(&self, news: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
         let question = news.question();
         self.group()?.forwarder.lease_time(question, deadline).await?;
         Ok(())
     }
 
-    /// Counts leases whose keepers' connections broke all at once at this replica, so that nobody was told.
+    /// Updates the metric for leases that were not reported as orphaned, because many connections to this
+    /// replica broke at once.
     pub fn count_spared_leases(&self, leases: usize) {
         self.inner.metrics.orphans().spared(leases);
     }
 
-    /// How long a lease of etcd's has, as the leader knows it; `None` when there is no such lease.
+    /// Returns the remaining TTL of an etcd lease according to the leader, or `None` if the lease does not
+    /// exist.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// [`Unavailable`] if the leader does not respond in time.
     pub async fn kv_lease_time(
         &self,
         lease: i64,
@@ -290,18 +299,19 @@ impl Replica {
         self.group()?.forwarder.lease_time(question, deadline).await
     }
 
-    /// Proves that this replica led at a moment after this call, by an exchange with a majority, and gives the term.
+    /// Confirms with a majority that this replica was the leader at some point after this call began, and
+    /// returns the term.
     ///
     /// # Errors
-    /// [`Unavailable`]: another leads, or no majority answered before `deadline`.
+    /// [`Unavailable`] if this replica is not the leader, or no majority responded before `deadline`.
     pub async fn confirm_leadership(&self, deadline: Instant) -> Result<Term, Unavailable> {
         Ok(self.group()?.barrier.pass(deadline).await?.term)
     }
 
-    /// Whatever state this replica has.
+    /// Returns this replica's local state, which may be stale, without contacting the leader.
     ///
     /// # Errors
-    /// [`Unavailable`] when it has none: it is not part of a group yet, or has stopped.
+    /// [`Unavailable`] if the replica is not part of a cluster yet, or a fault has stopped it.
     pub fn read_stale(&self) -> Result<Stale, Unavailable> {
         Ok(Stale {
             image: self.stale_image()?,
@@ -309,39 +319,41 @@ impl Replica {
         })
     }
 
-    /// The same for whoever does not ask how old it is, which takes longer to find out.
+    /// Like [`Self::read_stale`], but cheaper, because it does not determine the age of the state.
     ///
     /// # Errors
-    /// As [`Self::read_stale`].
+    /// Same as [`Self::read_stale`].
     pub fn stale_image(&self) -> Result<Image, Unavailable> {
         Ok(self.group()?.published.image())
     }
 
-    /// The time of now as the planner takes it: log time, which stands still while nothing is written, goes on with the clock.
+    /// Returns the current time as the planner sees it: the later of the wall clock and the log time of
+    /// `image`. Log time alone does not advance while nothing is written.
     ///
     /// # Errors
-    /// [`Unavailable`] when this replica is not part of a group.
+    /// [`Unavailable`] if this replica is not part of a cluster.
     pub fn planning_time(&self, image: &Image) -> Result<LogTime, Unavailable> {
         let now_ms = self.group()?.proposer.now_ms();
         Ok(LogTime(now_ms.max(image.log_time().0)))
     }
 
-    /// Whether etcd's authentication is on in that state, for callers that ask at every call.
+    /// Returns whether etcd authentication is enabled in the local state. Cheap enough to call on every
+    /// request.
     #[must_use]
     pub fn kv_auth_is_on(&self) -> bool {
         self.group().is_ok_and(|group| group.published.kv_auth_is_on())
     }
 
-    /// Changes from revision `from` on.
+    /// Watches metadata changes, starting at revision `from`.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// [`Unavailable`] if the replica is not part of a cluster, or has too many watchers.
     pub fn watch(&self, from: Revision) -> Result<Watcher, Unavailable> {
         self.group()?.hub.watch(from)
     }
 
-    /// The revision of etcd's keyspace, now and from now on, each announced once a state that has it can be read. Before this
-    /// replica is part of a group there is none: then it waits.
+    /// Subscribes to the revision of the etcd keyspace. Each revision is published once it can be read. Waits
+    /// until this replica is part of a cluster.
     pub async fn kv_revisions(&self) -> watch::Receiver<Revision> {
         let mut waiting = self.waiting();
         loop {
@@ -353,38 +365,40 @@ impl Replica {
         }
     }
 
-    /// The cluster, and this replica's id in it; `None` until it is part of one.
+    /// Returns the cluster id and this replica's node id, or `None` until it is part of a cluster.
     #[must_use]
     pub fn identity(&self) -> Option<(ClusterId, NodeId)> {
         let identity = &self.inner.formed.group()?.identity;
         Some((identity.cluster, identity.node))
     }
 
-    /// Who leads, now and from now on.
+    /// Subscribes to this replica's view of the leadership.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
 
-    /// The members, now and from now on; told again when others vote.
+    /// Subscribes to the list of members. Subscribers are also notified when the set of voters changes.
     #[must_use]
     pub fn members(&self) -> watch::Receiver<Vec<Member>> {
         self.inner.members.subscribe()
     }
 
-    /// The sessions of workers.
+    /// Returns the handle for worker sessions.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// [`Unavailable`] if the replica is not part of a cluster yet, or a fault has stopped it.
     pub fn sessions(&self) -> Result<Sessions, Unavailable> {
         Ok(self.group()?.sessions.clone())
     }
 
-    /// Takes timestamps: for each count (1 to [`TIMESTAMPS_PER_REQUEST_MAX`](quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX))
-    /// the first of so many consecutive ones. They are larger than all that anybody had got before this call, at whichever leader.
+    /// Allocates timestamps. For each count (1 to
+    /// [`TIMESTAMPS_PER_REQUEST_MAX`](quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX)), returns the first
+    /// of that many consecutive timestamps. They are greater than every timestamp that any leader issued
+    /// before this call.
     ///
     /// # Errors
-    /// [`Unavailable`]; asking again is harmless. [`NoTimestamps`] is not an error but an outcome.
+    /// [`Unavailable`]. It is safe to retry. [`NoTimestamps`] is returned in the inner result.
     pub async fn take_timestamps(
         &self,
         counts: &[u32],
@@ -393,19 +407,20 @@ impl Replica {
         self.group()?.timestamps.take(counts, deadline).await
     }
 
-    /// Takes `count` (1 to [`IDS_PER_REQUEST_MAX`](quorate_types::limits::IDS_PER_REQUEST_MAX)) consecutive ids that nobody else was
-    /// given or will be, and gives the first.
+    /// Allocates `count` (1 to [`IDS_PER_REQUEST_MAX`](quorate_types::limits::IDS_PER_REQUEST_MAX))
+    /// consecutive ids and returns the first. No id is ever allocated twice.
     ///
     /// # Errors
-    /// [`Unavailable`]; asking again is harmless. A refusal is not an error but an outcome.
+    /// [`Unavailable`]. It is safe to retry. A rejection is returned in the inner result.
     pub async fn take_ids(&self, count: u64, deadline: Instant) -> Result<Result<u64, Refusal>, Unavailable> {
         self.group()?.ids.take(count, deadline).await
     }
 
-    /// Hands leadership over, to `to` or to the most advanced voter, and waits until it leads.
+    /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica is the
+    /// leader.
     ///
     /// # Errors
-    /// [`TransferError`].
+    /// [`TransferError`] if the transfer cannot start or does not finish before `deadline`.
     pub async fn hand_over(
         &self,
         to: Option<NodeId>,
@@ -415,32 +430,33 @@ impl Replica {
         group.transfers.hand_over(to, deadline).await
     }
 
-    /// Changes voters and members in one joint change, and waits until that is committed.
+    /// Changes the membership in one joint-consensus change on the leader, and waits until it is committed.
     ///
     /// # Errors
-    /// [`MemberError`]. [`MemberError::NotLeader`] also after this replica has handed leadership over, because it is itself
-    /// to be removed: ask the new leader.
+    /// [`MemberError`]. A leader that is asked to remove itself transfers leadership and returns
+    /// [`MemberError::NotLeader`]; retry on the new leader.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {
         let group = self.group().map_err(|_| MemberError::NotLeader)?;
         group.members.change(change).await
     }
 
-    /// The first fault, when it happens.
+    /// Subscribes to the first fault. The value is `None` until one occurs.
     #[must_use]
     pub fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>> {
         self.inner.faults.subscribe()
     }
 
-    /// For whom this replica waits before it can be part of a group; empty once it is.
+    /// Subscribes to a description of what this replica is waiting for before it can form or join a cluster.
+    /// The text is empty once it is part of one.
     #[must_use]
     pub fn waiting(&self) -> watch::Receiver<String> {
         self.inner.formed.waiting()
     }
 
-    /// Waits until the replica is ready to serve, or has stopped by a fault.
+    /// Waits until the replica is ready to serve clients.
     ///
     /// # Errors
-    /// The fault.
+    /// The fault that stopped the replica.
     pub async fn ready(&self) -> Result<(), Arc<Fault>> {
         let mut fault = self.fault();
         let mut leadership = self.leadership();
@@ -460,8 +476,9 @@ impl Replica {
         }
     }
 
-    /// Turns readiness off and, leading, hands leadership over and stays on for a moment while its clients move. The replica goes on
-    /// serving: call [`Self::stop`] when they have left.
+    /// Begins a graceful shutdown: reports not ready and, on the leader, transfers leadership and waits
+    /// briefly for clients to move. The replica keeps serving; call [`Self::stop`] once its clients have
+    /// left.
     pub async fn prepare_stop(&self) {
         self.inner.stopping.send_replace(true);
         let deadline = Instant::now() + HAND_OVER_TIMEOUT;
@@ -488,7 +505,7 @@ impl Replica {
         }
     }
 
-    /// Stops the replica in order; the liveness listener closes last. Calling it again waits for the first call.
+    /// Stops the replica. The liveness listener closes last. A second call waits for the first to finish.
     pub async fn stop(&self) {
         let mut stopped = self.inner.stopped.lock().await;
         if *stopped {
@@ -506,7 +523,8 @@ impl Replica {
         *stopped = true;
     }
 
-    /// How long ago this replica last heard from the leader; zero on the leader itself, absent when it never did, or is far behind.
+    /// Returns the time since this replica last heard from the leader: zero on the leader, `None` if it never
+    /// has or is far behind.
     #[must_use]
     pub fn leader_contact(&self) -> Option<Duration> {
         let group = self.inner.formed.group()?;

@@ -19,25 +19,25 @@ use crate::profile::{Profile, Timing};
 use crate::raft::types::LogId;
 use crate::replica::Replica;
 
-/// A replica's part in its group.
+/// A replica's role in its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It leads.
+    /// The Raft leader.
     Leader,
-    /// It follows.
+    /// A voter that follows the leader.
     Follower,
-    /// It stands for election.
+    /// A voter that is campaigning in an election.
     Candidate,
-    /// It receives the log and has no vote.
+    /// A member that receives the log but does not vote.
     Learner,
-    /// Not part of a group yet.
+    /// Not part of a cluster yet.
     Forming,
-    /// Stopped, by a fault or in order.
+    /// Stopped by a fault or by a shutdown.
     Stopped,
 }
 
 impl Role {
-    /// The name in output.
+    /// Returns the lowercase name used in status output.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,93 +51,93 @@ impl Role {
     }
 }
 
-/// May clients be sent here?
+/// Whether a replica is ready to serve clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Readiness {
-    /// Caught up, and it knows the leader or is it.
+    /// The replica has caught up, and knows the leader or is the leader.
     Ready,
-    /// Not now, for this reason.
+    /// The replica is not ready.
     NotReady {
-        /// One line.
+        /// The reason, in one line.
         why: String,
     },
 }
 
-/// A snapshot of everything worth showing. Nothing here is linearizable.
+/// A replica's local view of itself and its cluster. The values are not linearizable.
 #[derive(Debug, Clone)]
 pub struct Status {
     /// The replica's name.
     pub name: MemberName,
-    /// Its binary's version.
+    /// The version of its binary.
     pub version: String,
-    /// Absent while it is not part of a group.
+    /// The cluster id; `None` until the replica is part of a cluster.
     pub cluster: Option<ClusterId>,
-    /// Absent while it is not part of a group.
+    /// The node id; `None` until the replica is part of a cluster.
     pub node: Option<NodeId>,
-    /// Its part.
+    /// Its role.
     pub role: Role,
-    /// Who leads, as it knows.
+    /// Its view of the leadership.
     pub leadership: Leadership,
-    /// The members of its log's membership, and whether each votes.
+    /// The latest membership in its log: each member, and whether it is a voter.
     pub members: Vec<(Member, bool)>,
-    /// How often its directory was opened.
+    /// The number of times its data directory has been opened.
     pub boot_count: u64,
-    /// Since this run began.
+    /// Time since the replica started.
     pub uptime: Duration,
-    /// The last entry of its log.
+    /// The index of the last entry in its log.
     pub last_log: Option<Index>,
-    /// The last entry that it knows to be committed.
+    /// The index of the last entry that it knows to be committed.
     pub committed: Option<Index>,
-    /// The last entry that it has applied.
+    /// The index of the last entry that it has applied.
     pub applied: Option<Index>,
-    /// The last entry of its newest snapshot.
+    /// The index of the last entry in its newest snapshot.
     pub snapshot: Option<Index>,
-    /// The last entry that it has purged.
+    /// The index of the last entry that it has purged from its log.
     pub purged: Option<Index>,
-    /// The metadata's revision.
+    /// The revision of the coordinator metadata.
     pub revision: Revision,
     /// The cluster's feature level.
     pub feature_level: u32,
-    /// The digest of its state after `applied`.
+    /// The digest of its state at index `applied`.
     pub digest: u128,
-    /// The same without the place in the log and log time.
+    /// The digest without the log index and log time.
     pub content_digest: u128,
-    /// Collections in all databases.
+    /// The number of collections in all databases.
     pub collections: u64,
-    /// Partitions of all collections.
+    /// The number of partitions in all collections.
     pub partitions: u64,
-    /// Live sessions.
+    /// The number of live worker sessions.
     pub sessions: u64,
-    /// Watchers at this replica.
+    /// The number of metadata watchers on this replica.
     pub watchers: usize,
-    /// The profile that was asked for.
+    /// The configured profile.
     pub profile: Profile,
-    /// The timing in use: the profile's, or stretched.
+    /// The timeouts in use: those of the profile, increased if the network or disk was slow at startup.
     pub timing: Timing,
-    /// Median of the last log flushes.
+    /// The median duration of recent log flushes.
     pub flush_p50: Duration,
-    /// 99th percentile of the last log flushes.
+    /// The 99th percentile of the duration of recent log flushes.
     pub flush_p99: Duration,
-    /// Each other member.
+    /// The status of each other member.
     pub peers: Vec<PeerStatus>,
-    /// The last change of leader that it saw.
+    /// The last leader change that it saw.
     pub last_change: Option<LeaderChange>,
-    /// Why it has stopped.
+    /// The fault that stopped it, if any.
     pub fault: Option<Arc<Fault>>,
-    /// Things that an operator should know, one line each.
+    /// Warnings for operators, one line each.
     pub warnings: Vec<String>,
 }
 
-/// One other member, as seen from here.
+/// Another member, as seen from this replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Who.
+    /// Its node id.
     pub node: NodeId,
-    /// Our liveness link to it is up.
+    /// Whether the liveness link to it is up.
     pub linked: bool,
-    /// Median of the recent round trips on that link.
+    /// The median of recent round-trip times on that link.
     pub round_trip: Option<Duration>,
-    /// On the leader: the last entry that it is known to have.
+    /// The index of the last entry known to be replicated to it; set on the leader only.
     pub matched: Option<Index>,
 }
 
@@ -152,7 +152,7 @@ const SILENCE_TIMEOUTS: u32 = 4;
 const STRETCH_WARNING: u32 = 1;
 
 impl Replica {
-    /// Everything worth showing, now.
+    /// Returns the current status.
     #[must_use]
     pub fn status(&self) -> Status {
         let inner = self.inner();
@@ -205,7 +205,7 @@ impl Replica {
         status
     }
 
-    /// May clients be sent here?
+    /// Returns whether this replica is ready to serve clients, and if not, why.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         let not_ready = |why: String| Readiness::NotReady { why };
@@ -253,7 +253,7 @@ impl Replica {
         self.readiness() == Readiness::Ready
     }
 
-    /// The metrics as Prometheus reads them (OpenMetrics text).
+    /// Returns the metrics in the OpenMetrics text format, for Prometheus.
     #[must_use]
     pub fn metrics_text(&self) -> String {
         let mut gauges = gauges(&self.status(), self.is_ready());

@@ -5,39 +5,42 @@ use quorate_types::limits::COMMAND_BYTES_MAX;
 
 use crate::leadership::{Leader, Leadership};
 
-/// See the module. Not an answer: the same call may succeed elsewhere or later.
+/// Why a request got no result from the cluster. The same request may succeed later or on another replica.
+///
+/// A command may have been executed only in the case of [`Self::OutcomeUnknown`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    /// Nothing was executed; another replica leads, or nobody is known to.
+    /// This replica is not the leader. Nothing was executed.
     #[error("{}", not_leader_text(.leader.as_ref()))]
     NotLeader {
         /// The highest term that this replica has seen.
         term: Term,
-        /// Who leads.
+        /// The leader, if it is known.
         leader: Option<Leader>,
     },
-    /// The command may or may not be executed; repeat it only with the same request id.
+    /// The command may or may not have been executed. Retry it only with the same request id.
     #[error(
         "the outcome is unknown: the command may or may not have been executed; retry with the same request \
          id"
     )]
     OutcomeUnknown,
-    /// Nothing was executed; a limit of this replica was met.
+    /// This replica has reached a load limit. Nothing was executed.
     #[error("this replica is overloaded ({what}); retry shortly")]
     Overloaded {
-        /// What there is too much of.
+        /// Which limit was reached.
         what: &'static str,
     },
-    /// Nothing was executed; no replica would take it.
+    /// The command is too large for any replica. Nothing was executed.
     #[error("the command has {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed")]
     TooLarge {
-        /// Its size, encoded.
+        /// Its encoded size.
         bytes: usize,
     },
-    /// Nothing was executed; the deadline passed before this replica could be sure to lead.
+    /// The deadline passed before this replica could confirm the request with the cluster. Nothing was
+    /// executed.
     #[error("the deadline passed before the request could be confirmed")]
     TimedOut,
-    /// Nothing was executed; this replica is stopping or was stopped by a fault.
+    /// This replica is stopping, or was stopped by a fault. Nothing was executed.
     #[error("this replica has stopped; use another one")]
     Stopped,
 }
@@ -52,7 +55,7 @@ impl Unavailable {
         }
     }
 
-    /// The command can have been executed.
+    /// Returns whether the command may have been executed.
     #[must_use]
     pub fn outcome_unknown(&self) -> bool {
         matches!(self, Self::OutcomeUnknown)

@@ -128,7 +128,7 @@ impl Watcher {
             })?;
         self.page.extend(history.take(HISTORY_PAGE));
         if self.page.is_empty() {
-            // The image is at or past `next`, and below the floor was told above: this should not be. It may be what a soak saw once (tests/found.md).
+            // The image is at or past `next`, and below the floor was told above: this should not be.
             tracing::warn!(
                 next = self.next.0,
                 head = image.revision().0,

@@ -160,7 +160,7 @@ pub enum SnapshotError {
     },
 }
 
-/// Why a data directory does not open. Nothing in it was changed.
+/// Why a data directory cannot be opened. Its contents were not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The path, or one inside it, is not a directory.
@@ -174,7 +174,7 @@ pub enum OpenError {
     NotWritable {
         /// The path.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         cause: io::Error,
     },
@@ -183,9 +183,9 @@ pub enum OpenError {
     NoSpace {
         /// The path.
         path: PathBuf,
-        /// What is left.
+        /// The free space, in bytes.
         free_bytes: u64,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         cause: io::Error,
     },
@@ -194,7 +194,7 @@ pub enum OpenError {
     Locked {
         /// The directory.
         path: PathBuf,
-        /// The process, when it left its id.
+        /// The id of that process, if it is known.
         pid: Option<u32>,
     },
     /// It was written by a newer version.
@@ -207,7 +207,7 @@ pub enum OpenError {
         /// The newest format known here.
         supported: u64,
     },
-    /// The file that names the directory is damaged.
+    /// The `IDENTITY` file is damaged.
     #[error("{path} is damaged ({what}); move it away so that it is rebuilt from facts.sled, or restore it", path = path.display())]
     IdentityDamaged {
         /// The file.
@@ -220,12 +220,12 @@ pub enum OpenError {
     IdentitiesDisagree {
         /// The directory.
         path: PathBuf,
-        /// From the text file.
+        /// The identity in the `IDENTITY` file.
         file: Box<Identity>,
-        /// From sled.
+        /// The identity in `facts.sled`.
         facts: Box<Identity>,
     },
-    /// Data without an identity.
+    /// The directory has a log but no identity.
     #[error("{path} holds a log, but neither IDENTITY nor facts.sled identifies its replica; restore them, or wipe the directory and let the replica join again", path = path.display())]
     IdentityMissing {
         /// The directory.
@@ -241,14 +241,14 @@ pub enum OpenError {
         /// What is wrong.
         what: String,
     },
-    /// A snapshot that covered what the log does not hold is damaged or missing.
+    /// A snapshot is damaged or missing, and the log no longer has the entries that it covered.
     #[error("{path}: {what}, and the log does not hold all entries up to {needs}, which it covered; restore it, or wipe the data directory and let the replica join again", path = path.display())]
     SnapshotLost {
         /// The snapshot's file, or the directory when none is known.
         path: PathBuf,
         /// What is wrong.
         what: String,
-        /// Neither the log nor an intact snapshot holds everything up to here.
+        /// The position up to which entries are needed.
         needs: Position,
     },
     /// A directory that has to be empty is not.
@@ -256,38 +256,38 @@ pub enum OpenError {
     NotEmpty {
         /// The directory.
         path: PathBuf,
-        /// The first name in it.
+        /// The name of the first entry found in it.
         found: String,
     },
-    /// There is no data of a replica.
+    /// The directory holds no replica data.
     #[error("{path} holds no replica data; give the data directory of a replica", path = path.display())]
     NoData {
         /// The directory.
         path: PathBuf,
     },
-    /// A directory was being filled from a backup when that ended.
+    /// A restore into the directory was interrupted.
     #[error("a restore into {path} was interrupted; run the same `quorate snapshot restore` again", path = path.display())]
     HalfRestored {
         /// The directory.
         path: PathBuf,
     },
-    /// What is to take the place of a directory is complete, but not all of it is in place.
+    /// The replacement for a directory is complete, but was only partly moved into place.
     #[error("the replacement for {path} is complete but could not be moved into place; fix the cause and start the replica, which finishes the move", path = path.display())]
     HalfReplaced {
         /// The directory.
         path: PathBuf,
-        /// What the system refused.
+        /// Why the move failed.
         #[source]
         cause: Box<OpenError>,
     },
-    /// Anything else that the system refused.
+    /// Any other I/O error.
     #[error("{doing} {path} failed", path = path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
-        /// On what.
+        /// The path that it failed on.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         cause: io::Error,
     },

@@ -12,11 +12,11 @@ use quorate_types::{ClusterId, Incarnation, MemberName, NodeId};
 pub struct Identity {
     /// Its cluster.
     pub cluster: ClusterId,
-    /// Its id in the Raft group.
+    /// Its node id.
     pub node: NodeId,
-    /// This very directory, as [`Facts::incarnation`](crate::Facts::incarnation) says.
+    /// The unique id of this directory; see [`Facts::incarnation`](crate::Facts::incarnation).
     pub incarnation: Incarnation,
-    /// The operator's name for it.
+    /// The replica's name.
     pub name: MemberName,
 }
 

@@ -71,7 +71,7 @@ pub struct Entry {
     pub payload: Bytes,
 }
 
-/// Where the log stands, including what is accepted but not yet durable.
+/// The state of the log, including writes that are accepted but not yet durable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogState {
     /// The last saved vote.
@@ -84,28 +84,29 @@ pub struct LogState {
     pub last: Option<Position>,
 }
 
-/// The durable side of one replica.
+/// The durable storage of one replica: its log, vote, snapshots and identity.
 ///
-/// All writes to the log (entries, votes, truncation, purge) become durable in the order of the calls, and their
-/// callbacks run in that order. No method blocks the caller's thread.
+/// All writes to the log (entries, votes, truncation, purge) become durable in the order of the calls, and
+/// their callbacks run in that order. No method blocks the caller's thread.
 ///
-/// After the first [`Fault`] every write fails with it: a failed flush is never tried again, because the kernel may
-/// have dropped the pages it could not write.
+/// After the first [`Fault`], every write fails with it. A failed flush is never retried, because the kernel
+/// may have dropped the pages it could not write.
 pub trait Store: Send + Sync + 'static {
-    /// Adds entries to the end of the log: readable when this returns, durable when `done` is called with `Ok`.
+    /// Appends entries to the log. They are readable when this returns, and durable when `done` is called
+    /// with `Ok`.
     ///
-    /// Positions must continue the log without a hole; an empty log takes any first index. Await
-    /// [`room`](Self::room) before.
+    /// Positions must continue the log without a gap; an empty log accepts any first index. Await
+    /// [`room`](Self::room) first.
     fn append(&self, entries: Vec<Entry>, done: Done);
 
-    /// Resolves when writes may be queued: at once, unless the disk has fallen behind by
-    /// [`limits::QUEUE_BYTES_SOFT`], or the store has stopped.
+    /// Applies backpressure: resolves immediately unless [`limits::QUEUE_BYTES_SOFT`] bytes are waiting for
+    /// the disk. Also resolves if the store has stopped.
     fn room(&self) -> BoxFuture<'_, ()>;
 
     /// Saves the vote. A vote below the saved one is a broken invariant and stops the store.
     fn save_vote(&self, vote: Vote, done: Done);
 
-    /// Remembers how far the log is committed. It rides with the next flush and causes none of its own.
+    /// Records the commit position. It is written with the next flush and does not trigger one.
     ///
     /// A position below the saved one or beyond the end of the log is ignored.
     fn save_committed(&self, committed: Option<Position>);
@@ -115,71 +116,75 @@ pub trait Store: Send + Sync + 'static {
     /// Removing a committed or purged entry is a broken invariant and stops the store.
     fn truncate_after(&self, last: Option<Position>, done: Done);
 
-    /// Removes all entries up to and including `position` from the front. A position beyond the end, as after a
-    /// snapshot was installed, empties the log, which then continues after it.
+    /// Removes all entries up to and including `position`. A position beyond the end, as after installing a
+    /// snapshot, empties the log, which then continues after that position.
     ///
-    /// The caller has a durable snapshot that reaches at least as far; without one the directory does not open again.
+    /// The caller must have a durable snapshot that covers `position`; otherwise the directory cannot be
+    /// opened again.
     fn purge_upto(&self, position: Position, done: Done);
 
-    /// Where the log stands. Cheap.
+    /// Returns the state of the log. Cheap.
     fn log_state(&self) -> LogState;
 
-    /// The entries in `[from, to)` that the log holds, oldest first, until `bytes_max` of payload, but at least one
-    /// when there is one. It may stop earlier: ask again from where it stopped.
+    /// Reads the entries in `[from, to)` that the log holds, oldest first, up to `bytes_max` of payload.
+    /// Returns at least one entry if there is one. It may return fewer than requested; call again for the
+    /// rest.
     ///
     /// # Errors
     /// [`StoreError::Fault`] when an entry cannot be read back, or the store has stopped.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>>;
 
-    /// The newest complete snapshot. Cheap.
+    /// Returns the newest complete snapshot. Cheap.
     fn snapshot(&self) -> Option<Snapshot>;
 
-    /// Starts writing a snapshot; nothing of it counts before its `finish`.
+    /// Starts writing a snapshot. It takes effect only when the writer's `finish` succeeds.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`] when its file cannot be made; the store goes on.
+    /// [`StoreError::Snapshot`] when its file cannot be created; the store keeps running.
     fn create_snapshot(
         &self,
         meta: SnapshotMeta,
     ) -> BoxFuture<'_, Result<Box<dyn SnapshotWriter>, StoreError>>;
 
-    /// Opens the newest complete snapshot for reading or shipping; it stays readable when a newer one replaces it.
+    /// Opens the newest complete snapshot for reading or sending. It stays readable when a newer one replaces
+    /// it.
     ///
     /// # Errors
     /// [`StoreError::Fault`] when it cannot be opened.
     fn open_snapshot(&self) -> BoxFuture<'_, Result<Option<Box<dyn SnapshotReader>>, StoreError>>;
 
-    /// Opens the inbox for a snapshot that another replica ships, where an earlier transfer of the same id stopped.
-    /// There is one inbox: an earlier handle, or a transfer of another id, is superseded.
+    /// Starts receiving a snapshot from another replica, resuming an earlier transfer of the same id. Only
+    /// one transfer is active at a time: this call supersedes an earlier handle, or a transfer of another id.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`] when its file cannot be made; the store goes on.
+    /// [`StoreError::Snapshot`] when its file cannot be created; the store keeps running.
     fn receive_snapshot(&self, id: SnapshotId) -> BoxFuture<'_, Result<Box<dyn SnapshotInbox>, StoreError>>;
 
-    /// What is known about the data directory. Cheap.
+    /// Returns the metadata of the data directory. Cheap.
     fn facts(&self) -> Facts;
 
-    /// Gives the directory its identity, once; durable when this returns.
+    /// Sets the directory's identity, which can be done only once. Durable when this returns.
     ///
     /// # Errors
-    /// [`StoreError::IdentityTaken`] when it has another one already.
+    /// [`StoreError::IdentityTaken`] when the directory already has a different identity.
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Adds a membership to the history; durable when this returns. Memberships after it in the log (of a truncated
-    /// tail) are forgotten.
+    /// Adds a membership to the history. Durable when this returns. Memberships at later log positions, left
+    /// by a truncated tail, are removed.
     ///
     /// # Errors
     /// [`StoreError::MembershipTooLarge`] beyond [`limits::MEMBERSHIP_BYTES_MAX`].
     fn save_membership(&self, position: Position, membership: Bytes)
     -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// How the disk does.
+    /// Returns disk statistics, such as flush latencies.
     fn stats(&self) -> StoreStats;
 
-    /// Turns to the first fault when it happens, and stays there.
+    /// Subscribes to the first fault. The value is `None` until one occurs, and never changes afterwards.
     fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>>;
 
-    /// Makes durable what was accepted, and ends the store's threads. Later calls fail with [`StoreError::Closed`].
+    /// Flushes all accepted writes and stops the store's threads. Later calls fail with
+    /// [`StoreError::Closed`].
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 

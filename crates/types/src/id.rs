@@ -36,11 +36,12 @@ macro_rules! counter {
 }
 
 counter!(
-    /// A replica's id in the Raft group. Handed out once, never used again for another directory.
+    /// A replica's id in the Raft cluster. An id is never reused for another data directory.
     NodeId
 );
 counter!(
-    /// etcd's meaning: the count of accepted changes to a keyspace. A refused command does not raise it.
+    /// A revision, as in etcd: the number of changes applied to a keyspace. A rejected command does not
+    /// increase it.
     Revision
 );
 counter!(
@@ -48,8 +49,8 @@ counter!(
     Epoch
 );
 counter!(
-    /// Log time in milliseconds since the Unix epoch: the running maximum of the proposers' stamps. It never goes back,
-    /// but it may stand still while no entry is proposed.
+    /// Log time in milliseconds since the Unix epoch: the highest proposer timestamp in the log so far. It
+    /// never goes back, and does not advance while nothing is proposed.
     LogTime
 );
 
@@ -112,7 +113,7 @@ macro_rules! random_id {
 }
 
 random_id!(
-    /// Names one cluster; a directory or a peer of another cluster is refused.
+    /// Identifies a cluster. A replica rejects data directories and peers of another cluster.
     ClusterId
 );
 random_id!(

@@ -4,11 +4,11 @@ use std::fmt;
 
 use crate::NodeId;
 
-/// Raft's term.
+/// A Raft term.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
-/// An entry's place in the Raft log. The first entry of a group has index 0.
+/// The index of an entry in the Raft log. The first entry of a cluster has index 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub u64);
 

@@ -16,15 +16,19 @@ const ORPHAN_GRACE_MAX: Duration = Duration::from_secs(600);
 /// Shortest wait for a silent client: what a network may be away for without anybody's being dead.
 const SILENT_AFTER_MIN: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Optional extensions to etcd's leases. With the default policy, leases behave exactly as in etcd.
+///
+/// Use the same policy on every replica: the current leader's grace period applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeasePolicy {
-    /// A lease whose keeper's connection broke is revoked after this, unless there is a sign of life; `None`: never before its
-    /// time to live is up, as in etcd.
+    /// Revokes a lease this long after its holder's connection breaks, unless the holder returns. With
+    /// `None`, leases expire only by TTL, as in etcd.
     pub orphan_grace: Option<Duration>,
-    /// A client that does not answer pings is taken for gone after this; then the grace begins.
+    /// A client that does not respond to pings for this long counts as disconnected, and its grace period
+    /// begins.
     pub silent_after: Duration,
-    /// Longest time to live that is granted, seconds; the answer states it, and clients keep to that. `None`: as asked for.
+    /// The longest TTL to grant, in seconds. The grant response tells the client the reduced TTL. With
+    /// `None`, the requested TTL is not capped.
     pub ttl_max_s: Option<u64>,
 }
 
@@ -38,14 +42,14 @@ impl Default for LeasePolicy {
     }
 }
 
-/// What is wrong with a policy.
+/// Why a [`LeasePolicy`] is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeasePolicyError {
-    /// The grace.
+    /// `orphan_grace` is out of range.
     OrphanGrace(Duration),
-    /// The wait for a silent client.
+    /// `silent_after` is out of range.
     SilentAfter(Duration),
-    /// The longest time to live.
+    /// `ttl_max_s` is out of range.
     TtlMax(u64),
 }
 
@@ -82,10 +86,10 @@ impl std::fmt::Display for LeasePolicyError {
 impl std::error::Error for LeasePolicyError {}
 
 impl LeasePolicy {
-    /// Checks the policy.
+    /// Validates the policy.
     ///
     /// # Errors
-    /// [`LeasePolicyError`] says what to change.
+    /// [`LeasePolicyError`] if a value is out of range.
     pub fn checked(self) -> Result<Self, LeasePolicyError> {
         if let Some(grace) = self.orphan_grace
             && !(ORPHAN_GRACE_MIN..=ORPHAN_GRACE_MAX).contains(&grace)

@@ -32,7 +32,7 @@ pub struct Image {
     state: Arc<State>,
 }
 
-/// How many of each there are.
+/// The number of objects of each kind in a state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Databases.
@@ -47,15 +47,16 @@ pub struct Counts {
     pub sessions: u64,
     /// Registered clients.
     pub clients: u64,
-    /// Answers remembered for them.
+    /// Results cached for the retries of those clients.
     pub answers: u64,
-    /// Rows of all tables, and etcd's keys.
+    /// Rows of all tables, plus etcd keys.
     pub rows: u64,
     /// Bytes of all keys and values.
     pub row_bytes: u64,
     /// Changes kept for watchers.
     pub history_changes: u64,
-    /// Bytes of keys and values in these changes, before and after each. What a row of now has as well is counted again.
+    /// Bytes of keys and values in these changes, both old and new versions. Data shared with a current row
+    /// is counted again.
     pub history_bytes: u64,
 }
 

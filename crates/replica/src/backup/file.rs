@@ -22,41 +22,41 @@ const RELEASE_MAX: usize = 64;
 /// Highest index and term that are believed: a cluster reaches neither in a thousand years, and both have to go on.
 const COUNTER_MAX: u64 = u64::MAX / 2;
 
-/// What a backup holds.
+/// A summary of a backup's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupContents {
     /// The version of the file's format.
     pub format: u16,
-    /// The cluster that it was taken of.
+    /// The cluster that the backup was taken from.
     pub cluster: ClusterId,
     /// The release of the replica that wrote it.
     pub release: String,
-    /// The members of that cluster, as far as they were known.
+    /// The members of that cluster, if the backup records them.
     pub members: Vec<Member>,
-    /// The last entry that it includes.
+    /// The position of the last log entry that the backup includes.
     pub last: Position,
-    /// The metadata's revision.
+    /// The revision of the coordinator metadata.
     pub revision: Revision,
-    /// Log time: when the last command that it includes was proposed.
+    /// The log time: when the last included command was proposed.
     pub log_time: LogTime,
     /// The feature level of the cluster.
     pub feature_level: u32,
     /// The digest of the state.
     pub digest: u128,
-    /// The digest without place and time, which a cluster that is restored from it has at first.
+    /// The digest without the log index and log time. A restored cluster starts with the same value.
     pub content_digest: u128,
-    /// How many of each there are.
+    /// The number of objects of each kind.
     pub counts: Counts,
-    /// Size of the file, without what etcd's tools put behind it.
+    /// The size of the file, without the checksum that etcd's tools append.
     pub bytes: u64,
     /// The CRC-32 of these bytes.
     pub crc: u32,
 }
 
-/// Reads and checks a whole backup. Blocks.
+/// Reads and verifies a whole backup. Blocks the calling thread, and needs as much memory as the state.
 ///
 /// # Errors
-/// [`BackupError`]; as a chain of causes it is one line.
+/// [`BackupError`] if the file cannot be restored. Its chain of causes fits on one line.
 pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
     let (header, mut file) = open(path)?;
     let cause = |cause| BackupError::Records {

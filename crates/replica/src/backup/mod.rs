@@ -33,7 +33,7 @@ use crate::config::ConfigError;
 /// Why a backup cannot be read or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file cannot be read, is cut or damaged, or is of a newer version.
+    /// The file is unreadable, truncated or damaged, or was written by a newer version.
     #[error("{path} cannot be used as a backup", path = path.display())]
     File {
         /// The file.
@@ -42,7 +42,7 @@ pub enum BackupError {
         #[source]
         cause: SnapshotError,
     },
-    /// Its records are not a state.
+    /// The file's records do not form a valid state.
     #[error("{path} cannot be used as a backup", path = path.display())]
     Records {
         /// The file.
@@ -51,27 +51,27 @@ pub enum BackupError {
         #[source]
         cause: RestoreError<SnapshotError>,
     },
-    /// It is something else.
+    /// The file is not a backup.
     #[error("{path} is not a backup: {what}", path = path.display())]
     NoBackup {
         /// The file.
         path: PathBuf,
-        /// What it is.
+        /// Why it is not a backup.
         what: &'static str,
     },
-    /// It was another file a moment ago.
+    /// The file changed during the restore.
     #[error("{path} changed during the restore; nothing was restored", path = path.display())]
     Changed {
         /// The file.
         path: PathBuf,
     },
-    /// The list of replicas cannot be used.
+    /// The list of replicas is invalid.
     #[error(transparent)]
     List(#[from] ConfigError),
-    /// The data directory cannot be made.
+    /// The data directory cannot be created.
     #[error(transparent)]
     Directory(#[from] OpenError),
-    /// What was restored could not be written.
+    /// The restored data could not be written.
     #[error("the restored data cannot be written")]
     Store(#[from] StoreError),
 }

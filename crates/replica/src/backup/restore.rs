@@ -24,22 +24,24 @@ use super::{BackupContents, BackupError};
 use crate::config::{Listed, ReplicaConfig};
 use crate::raft::config::SnapshotEvery;
 
-/// What a restored replica is.
+/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// The new cluster.
+    /// The id of the new cluster.
     pub cluster: ClusterId,
-    /// The replica's id in it.
+    /// The replica's node id in the new cluster.
     pub node: NodeId,
     /// What was restored.
     pub contents: BackupContents,
 }
 
-/// Makes the data directory of replica `name` of a new cluster of `listed`, out of the backup at `path`. Run once for each
-/// replica with the same file, list and token; then all are started with that list. Parts of it block.
+/// Creates the data directory of replica `name`, in a new cluster of `listed`, from the backup at `path`.
+///
+/// Run it once for each replica with the same file, list and token, then start all replicas with that list.
+/// Parts of it block the calling thread.
 ///
 /// # Errors
-/// [`BackupError`]; the directory is as it was.
+/// [`BackupError`]. The data directory is left unchanged.
 pub async fn restore(
     path: &Path,
     data_dir: &Path,

@@ -18,12 +18,12 @@ use crate::unavailable::Unavailable;
 /// Bytes of a chunk; the last one may be shorter.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 
-/// A backup that is being taken: its bytes, chunk by chunk. A chunk costs the time to encode it, so hand out others' turns
-/// between them.
+/// A backup in progress: an iterator over the chunks of the backup file. Each chunk is encoded on demand, so
+/// yield to other tasks between chunks.
 pub struct Backup {
-    /// The cluster that it is of.
+    /// The cluster that the backup is taken from.
     pub cluster: ClusterId,
-    /// What it holds.
+    /// The state that the backup contains.
     pub image: Image,
     first: Bytes,
     meta: SnapshotMeta,
@@ -35,18 +35,18 @@ pub struct Backup {
 }
 
 impl Replica {
-    /// A backup of the present state. Only the leader can be sure that its state is the present one.
+    /// Takes a backup on the leader. It includes every write acknowledged before this call.
     ///
     /// # Errors
-    /// [`Unavailable`], as for [`Replica::read`].
+    /// Same as [`Replica::read`].
     pub async fn backup(&self, deadline: Instant) -> Result<Backup, Unavailable> {
         self.backed_up(false, deadline).await
     }
 
-    /// The same at any replica: a follower first asks the leader how new its state has to be.
+    /// Like [`Replica::backup`], but on any replica: a follower first gets a read index from the leader.
     ///
     /// # Errors
-    /// [`Unavailable`], as for [`Replica::read_anywhere`].
+    /// Same as [`Replica::read_anywhere`].
     pub async fn backup_anywhere(&self, deadline: Instant) -> Result<Backup, Unavailable> {
         self.backed_up(true, deadline).await
     }

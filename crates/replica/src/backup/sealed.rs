@@ -17,8 +17,8 @@ pub struct SealedBackup {
 }
 
 impl Backup {
-    /// All of this backup, from its beginning, with its trailer. To know the size it is encoded once for nothing; others
-    /// get their turn in between.
+    /// Returns the whole backup from its beginning, followed by the checksum that etcd's tools expect.
+    /// Encodes the backup once in advance to compute its size, yielding between chunks.
     pub async fn sealed(self) -> SealedBackup {
         let mut bytes = 0;
         for chunk in self.again() {

@@ -54,11 +54,12 @@ enum Attempt {
 }
 
 impl Replica {
-    /// Changes voters and members wherever the leader is, in one joint change, waits until that is committed, and gives
-    /// the members after it with whether each votes. While nobody leads it waits, until `deadline`.
+    /// Changes the membership from any replica, in one joint-consensus change, and waits until it is
+    /// committed. Returns the resulting members, each with whether it is a voter. If there is no leader,
+    /// waits for one until `deadline`.
     ///
     /// # Errors
-    /// [`MemberError`]. To wish for the same again does no harm, whatever became of it.
+    /// [`MemberError`]. The change is idempotent, so it is safe to retry.
     pub async fn change_members_anywhere(
         &self,
         change: &MemberChange,
@@ -68,11 +69,11 @@ impl Replica {
         group.member_changes.change(change, deadline).await
     }
 
-    /// The members that are decided as far as this replica knows, and whether each votes. After [`Self::read_anywhere`] that
-    /// is as of that read or later.
+    /// Returns the committed members as this replica knows them, each with whether it is a voter. After
+    /// [`Self::read_anywhere`], the list is at least as recent as that read.
     ///
     /// # Errors
-    /// [`Unavailable`].
+    /// [`Unavailable`] if the replica is not part of a cluster yet, or has stopped.
     pub async fn decided_members(&self) -> Result<Vec<(Member, bool)>, Unavailable> {
         raft::membership::decided(&self.group()?.raft)
             .await

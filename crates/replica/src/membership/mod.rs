@@ -52,38 +52,39 @@ impl Applicant {
     }
 }
 
-/// Members that are to vote or to leave, together in one joint change.
+/// A membership change. Promotions and removals are applied together, in one joint-consensus change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MemberChange {
-    /// Learners that are to vote.
+    /// Learners to promote to voters.
     pub promote: BTreeSet<NodeId>,
-    /// Members that are to leave for good.
+    /// Members to remove permanently.
     pub remove: BTreeSet<NodeId>,
-    /// Accept an even number of voters.
+    /// Allows an even number of voters.
     pub force: bool,
-    /// A member that moves. It is a change of its own, made before the others.
+    /// A change of one member's address. It is applied separately, before the other changes.
     pub relocate: Option<Relocation>,
 }
 
-/// Where a member is to be reached from now on.
+/// A new address for a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relocation {
-    /// Who.
+    /// The member's node id.
     pub node: NodeId,
-    /// `host:port` of its peer protocol. Its other listeners on the old host go to the new one, and keep their ports.
+    /// The new peer `host:port`. The member's other addresses on the old host move to the new host and keep
+    /// their ports.
     pub peer_address: String,
 }
 
-/// Why the members are as they were, or why that is not known.
+/// Why a membership change failed, or why its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
-    /// Ask the leader.
+    /// This replica is not the leader.
     #[error("this replica is not the leader; send the membership change to the leader")]
     NotLeader,
     /// No such member.
     #[error("no member has the node id {0}; `quorate member list` shows the members")]
     NotMember(NodeId),
-    /// A replica of that name is alive.
+    /// A replica with this name is already running.
     #[error(
         "replica {name} is already running as node {node}; give the new one another name, or stop the old \
          one permanently first"
@@ -91,28 +92,28 @@ pub enum MemberError {
     RunsAlready {
         /// The name.
         name: MemberName,
-        /// Who has it.
+        /// The node id of the running replica.
         node: NodeId,
     },
-    /// It lacks entries, or cannot be reached.
+    /// The learner to promote is behind, or cannot be reached.
     #[error("node {node} cannot vote yet: {why}; try again when it has caught up")]
     Behind {
-        /// Who.
+        /// The learner's node id.
         node: NodeId,
         /// How far behind, or that it is not connected.
         why: String,
     },
-    /// An even number of voters.
+    /// The change would leave an even number of voters.
     #[error(
         "the change would leave {voters} voters, which tolerate no more failures than {}; change two at \
          once, or use --force",
         voters - 1
     )]
     Even {
-        /// How many there would be.
+        /// The number of voters after the change.
         voters: usize,
     },
-    /// The cluster would stop, or has too few voters to decide anything.
+    /// No majority of the present or future voters can be reached.
     #[error(
         "only {reachable} of the {voters} {whose} voters can be reached, and a quorum needs {needed}; start \
          the others first"
@@ -120,39 +121,39 @@ pub enum MemberError {
     QuorumAtRisk {
         /// `present` or `future`.
         whose: &'static str,
-        /// How many there are or would be.
+        /// The number of voters in that set.
         voters: usize,
-        /// How many of these are connected.
+        /// The number of them that can be reached.
         reachable: usize,
-        /// The majority.
+        /// The size of a majority.
         needed: usize,
     },
-    /// Nobody would be left.
+    /// The change would remove the last voter.
     #[error("the last voter cannot be removed; to delete a cluster, stop it and delete its data directories")]
     LastVoter,
-    /// Too many.
+    /// The change would leave too many voters.
     #[error(
         "the change would leave {voters} voters; the limit is {max}, because each write waits for a \
          majority of them"
     )]
     TooMany {
-        /// How many there would be.
+        /// The number of voters after the change.
         voters: usize,
         /// The limit.
         max: usize,
     },
-    /// A member cannot have the address; the text says why.
+    /// The member's address cannot be changed; the text gives the reason.
     #[error("the member's address was not changed: {0}")]
     Address(String),
-    /// Too many ask at once.
+    /// Other membership changes are pending.
     #[error("other membership changes are pending; try again when they are done")]
     Busy,
-    /// The outcome is not known: the change may be completed later.
+    /// The outcome is unknown: the change may still take effect.
     #[error(
         "the change did not complete in time and may still take effect; check with `quorate member list`"
     )]
     OutcomeUnknown,
-    /// The replica stops.
+    /// The replica is stopping.
     #[error("this replica is stopping")]
     Stopped,
 }

@@ -5,14 +5,16 @@ use quorate_types::ClusterId;
 
 use crate::profile::Timing;
 
-/// Entries between two snapshots, and how many are kept behind one for followers that lag.
+/// How often to take snapshots, and how much of the log to keep for lagging followers.
 ///
-/// A fresh leader bisects what its followers lack over all entries that are kept, so few are kept (openraft issue 2073).
+/// Keep `keep` small: a new leader bisects all retained entries to find what each follower lacks (openraft
+/// issue 2073).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotEvery {
-    /// Entries. A large state waits until as many bytes have gathered as its last snapshot has, or 100,000 entries and more.
+    /// The number of log entries between snapshots. If the last snapshot is larger than 1 MiB, the next one
+    /// also waits until the log has grown by that snapshot's size, or by 100,000 to 200,000 entries.
     pub entries: u64,
-    /// Entries kept behind the snapshot.
+    /// The number of entries to keep in the log that the snapshot already covers.
     pub keep: u64,
 }
 

@@ -41,8 +41,9 @@ pub use staging::NewDirectory;
 const LOG_THREAD: &str = "quorate-log";
 const FILES_THREAD: &str = "quorate-files";
 
-/// Whether the calling thread is one of a store's. Their panics are caught, and become errors or faults: sled panics when it finds
-/// damage or when a disk fails it. Whoever ends the process at a panic has to spare these.
+/// Returns whether the calling thread belongs to a store. Panics on those threads are caught and become
+/// errors or faults, because sled panics on corruption and disk errors. A panic hook that aborts the process
+/// must skip these threads.
 #[must_use]
 pub fn catches_panics() -> bool {
     let thread = thread::current();

@@ -15,8 +15,8 @@ use crate::snapshot::Snapshot;
 use crate::store::{Entry, LogState};
 use crate::view::{LogView, Lookup, Write};
 
-/// A disk that outlives the store on it: give it to [`MemoryStore::open`](super::MemoryStore::open) again after a
-/// crash. Clones are the same disk.
+/// A simulated disk that outlives its store: pass it to [`MemoryStore::open`](super::MemoryStore::open) again
+/// after a crash. Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<DiskState>>,
@@ -60,32 +60,32 @@ pub(super) struct DiskState {
 }
 
 impl MemoryDisk {
-    /// An empty disk that works.
+    /// Creates an empty, healthy disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The machine loses power: the store on this disk ends without a word, and what was not durable is gone,
-    /// partially received snapshots included.
+    /// Simulates a power loss: the store on this disk stops, and everything that was not durable is lost,
+    /// including partially received snapshots.
     pub fn crash(&self) {
         self.crash_keeping(|_| 0, |_| 0);
     }
 
-    /// As [`crash`](Self::crash), but a random part of what was on its way, from its beginning, did reach the disk.
-    /// Nobody was told that it did.
+    /// Like [`crash`](Self::crash), but a random prefix of the writes in flight reaches the disk,
+    /// unacknowledged.
     pub fn crash_in_flight(&self) {
         self.crash_keeping(some_of, |_| 0);
     }
 
-    /// As [`crash_in_flight`](Self::crash_in_flight), but the write that the power failed in is torn: of the entries that it
-    /// appends, some from its beginning are on the disk. An entry is there as a whole or not at all, because the store on files cuts
-    /// off what is left of one.
+    /// Like [`crash_in_flight`](Self::crash_in_flight), but the interrupted write is torn: a random prefix of
+    /// its entries reaches the disk. Each entry is either whole or absent, because the store on files
+    /// truncates a partial one.
     pub fn crash_torn(&self) {
         self.crash_keeping(some_of, some_of);
     }
 
-    /// The volume is gone and an empty one is in its place: the store on it ends without a word.
+    /// Simulates the loss of the volume: the store on it stops, and the disk is empty.
     pub fn wipe(&self) {
         self.crash();
         self.lock().durable = Image::default();
@@ -128,23 +128,23 @@ impl MemoryDisk {
         self.changed.notify_waiters();
     }
 
-    /// While failing, each attempt to write is an IO error.
+    /// While `failing` is set, every write fails with an I/O error.
     pub fn fail_writes(&self, failing: bool) {
         self.lock().failing = failing;
     }
 
-    /// Whether that is so now.
+    /// Returns whether writes are set to fail.
     #[must_use]
     pub fn fails_writes(&self) -> bool {
         self.lock().failing
     }
 
-    /// Beyond so many bytes of entries and snapshots the disk is full; `None` is endless.
+    /// Limits the disk to this many bytes of entries and snapshots. `None` means no limit.
     pub fn limit_bytes(&self, bytes_max: Option<u64>) {
         self.lock().bytes_max = bytes_max;
     }
 
-    /// Whose disk it is and where its log stands, as a machine that starts now would find it.
+    /// Returns the disk's node id and log state, as a store opened now would find them.
     #[must_use]
     pub fn durable_log(&self) -> (Option<NodeId>, LogState) {
         let state = self.lock();

@@ -30,17 +30,17 @@ use crate::store::{Done, Entry, LogState, Store, Vote};
 pub use disk::MemoryDisk;
 use snapshots::Inboxes;
 
-/// How long the simulated disk takes for one flush: drawn anew for each, between the two bounds.
+/// The flush latency of a simulated disk. Each flush takes a random time between the two bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryLatency {
-    /// The shortest.
+    /// The shortest latency.
     pub min: Duration,
-    /// The longest.
+    /// The longest latency.
     pub max: Duration,
 }
 
 impl Default for MemoryLatency {
-    /// What a good data-centre disk does.
+    /// The latency of a good data-centre disk.
     fn default() -> Self {
         Self {
             min: Duration::from_micros(100),
@@ -49,7 +49,10 @@ impl Default for MemoryLatency {
     }
 }
 
-/// See the module.
+/// A [`Store`] on a simulated [`MemoryDisk`], for tests and simulations.
+///
+/// It follows the same rules as the store on files, but uses no threads and no real I/O. A crash loses the
+/// writes that were not yet durable.
 pub struct MemoryStore {
     machine: Machine,
     inboxes: Inboxes,
@@ -65,12 +68,13 @@ struct Machine {
 }
 
 impl MemoryStore {
-    /// Opens the disk; the boot is counted at once. Must run inside a tokio runtime, which runs the flushes.
+    /// Opens a store on the disk and increments its boot count. Must be called inside a tokio runtime, which
+    /// runs the flushes.
     ///
-    /// A store that is dropped without [`Store::close`] has crashed.
+    /// Dropping the store without calling [`Store::close`] simulates a crash.
     ///
     /// # Errors
-    /// [`OpenError::Locked`] while another store has it open.
+    /// [`OpenError::Locked`] while another store has the disk open.
     pub fn open(disk: &MemoryDisk, latency: MemoryLatency) -> Result<Self, OpenError> {
         let mut state = disk.lock();
         if state.user.is_some() {
