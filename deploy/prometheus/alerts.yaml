@@ -1,5 +1,5 @@
-# Alerts for Quorate's metrics (ARCHITECTURE.md lists them). A group's size is taken from the replicas themselves, as the
-# peers of one and itself: a replica whose scrape target has vanished is still missed.
+# Alerts for Quorate's metrics on /metrics. The cluster size is derived from the peers that each replica reports, so a
+# replica still counts as missing after its scrape target has disappeared.
 groups:
   - name: quorate
     rules:
@@ -14,10 +14,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Nobody leads; writes and fresh reads wait or fail
+          summary: The cluster has no leader; writes and linearizable reads wait or fail
           description: >-
-            No replica of {{ $labels.job }} {{ $labels.namespace }} says that it leads. Start what is down: a majority must
-            run and reach one another. /readyz of each replica says what it waits for.
+            No replica of {{ $labels.job }} {{ $labels.namespace }} reports that it is the leader. Start the replicas
+            that are down: a majority must be running and able to reach one another. /readyz on each replica shows what
+            it is waiting for.
 
       - alert: QuorateTwoLeaders
         expr: sum by (job, namespace) (quorate_is_leader) > 1
@@ -25,10 +26,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: More than one replica says that it leads
+          summary: More than one replica reports that it is the leader
           description: >-
-            For two minutes, in {{ $labels.job }} {{ $labels.namespace }}. One of them has lost touch and should have
-            noticed; nothing it is asked can be committed. Either two clusters share this job's name, or it is a defect.
+            This has lasted two minutes in {{ $labels.job }} {{ $labels.namespace }}. A deposed leader cannot commit
+            anything and should have stepped down by now. Either two clusters share this job name, or this is a bug.
 
       - alert: QuorateNoSpare
         expr: |
@@ -38,9 +39,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The next failure stops the cluster
+          summary: One more failure would stop the cluster
           description: >-
-            Only {{ $value }} replicas of {{ $labels.job }} {{ $labels.namespace }} are ready: no more than a majority.
+            Only {{ $value }} replicas of {{ $labels.job }} {{ $labels.namespace }} are ready, which is no more than a
+            majority.
 
       - alert: QuorateReplicaDown
         expr: up{job=~"quorate.*"} == 0
@@ -49,7 +51,8 @@ groups:
           severity: warning
         annotations:
           summary: A replica cannot be scraped
-          description: "{{ $labels.instance }} of {{ $labels.job }} {{ $labels.namespace }} does not answer."
+          description: >-
+            {{ $labels.instance }} of {{ $labels.job }} {{ $labels.namespace }} is not responding.
 
       - alert: QuorateReplicaNotReady
         expr: quorate_is_ready == 0
@@ -57,8 +60,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A replica runs and is not ready
-          description: "/readyz of {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) says why."
+          summary: A replica is running but not ready
+          description: >-
+            /readyz on {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) shows the reason.
 
       - alert: QuorateReplicaLags
         expr: |
@@ -80,8 +84,9 @@ groups:
         annotations:
           summary: A liveness link is down
           description: >-
-            {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) has no link to node {{ $labels.node }}. If
-            that node runs, port 2382 is blocked between them, and its crash would be noticed by timeouts only.
+            {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) has no liveness link to node
+            {{ $labels.node }}. If that node is running, port 2382 is blocked between them, and its crash would be
+            detected only by timeout.
 
       - alert: QuorateLeaderChangesOften
         expr: |
@@ -91,10 +96,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Leaders change too often
+          summary: The leader changes too often
           description: >-
-            {{ $value | humanize }} leaders of {{ $labels.job }} {{ $labels.namespace }} crashed or fell silent in half an
-            hour. Look for restarts, a slow disk, a starved processor, a lossy network.
+            {{ $labels.job }} {{ $labels.namespace }} had {{ $value | humanize }} leader changes caused by crashes or
+            timeouts in 30 minutes. Look for restarts, a slow disk, CPU starvation or packet loss.
 
       - alert: QuorateLeaderFellSilent
         expr: |
@@ -102,20 +107,21 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: A leader was replaced because it fell silent
+          summary: A leader was replaced after an election timeout
           description: >-
-            In {{ $labels.job }} {{ $labels.namespace }}, and not because its process ended: power, network, or a process
-            that hung. If timeouts are short for this network, take another profile.
+            The leader of {{ $labels.job }} {{ $labels.namespace }} stopped sending heartbeats, and no crash was
+            detected. Look for a power loss, a network failure or a hung process. If the timeouts are too short for this
+            network, use another profile.
 
       - alert: QuorateRestarts
         expr: changes(quorate_boots[1h]) > 3
         labels:
           severity: warning
         annotations:
-          summary: A replica starts again and again
+          summary: A replica restarts repeatedly
           description: >-
-            {{ $labels.instance }} of {{ $labels.job }} {{ $labels.namespace }}: {{ $value }} starts in an hour. The last
-            line of its log before each end says why.
+            {{ $labels.instance }} of {{ $labels.job }} {{ $labels.namespace }} started {{ $value }} times in an hour.
+            Check the last log line before each exit for the reason.
 
       - alert: QuorateDiskSlow
         expr: quorate_log_flush_p99_seconds > 0.1
@@ -123,10 +129,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The disk under the log is slow
+          summary: The disk that holds the Raft log is slow
           description: >-
-            One flush in a hundred takes {{ $value | humanizeDuration }} or more at {{ $labels.instance }}
-            ({{ $labels.job }} {{ $labels.namespace }}). Every write waits for a majority's flushes.
+            The 99th percentile of log flush time on {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }})
+            is {{ $value | humanizeDuration }}. Every write waits for a flush on a majority of the replicas.
 
       - alert: QuorateWritesSlow
         expr: |
@@ -138,7 +144,8 @@ groups:
         annotations:
           summary: Writes are slow
           description: >-
-            The 99th percentile in {{ $labels.job }} {{ $labels.namespace }} is {{ $value | humanizeDuration }}.
+            The 99th percentile of write latency in {{ $labels.job }} {{ $labels.namespace }} is
+            {{ $value | humanizeDuration }}.
 
       - alert: QuorateOverloaded
         expr: sum by (job, namespace) (rate(quorate_proposals_total{result="limited"}[5m])) > 0
@@ -146,9 +153,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Writes are refused because too many wait
+          summary: Writes are rejected because of overload or size
           description: >-
-            {{ $value | humanize }} a second in {{ $labels.job }} {{ $labels.namespace }}; nothing of them was executed.
+            {{ $labels.job }} {{ $labels.namespace }} rejects {{ $value | humanize }} writes per second because too many
+            are pending or they are too large. None of them was executed.
 
       - alert: QuorateOutcomesUnknown
         expr: sum by (job, namespace) (rate(quorate_proposals_total{result="outcome_unknown"}[5m])) > 0
@@ -156,10 +164,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Writes end without a known outcome
+          summary: Writes end with an unknown outcome
           description: >-
-            For ten minutes in {{ $labels.job }} {{ $labels.namespace }}. Around a change of leader a few are normal, and
-            clients that number their writes resolve them; a steady flow means that the majority does not answer in time.
+            This has lasted ten minutes in {{ $labels.job }} {{ $labels.namespace }}. A few are normal around a leader
+            change, and clients that use request ids retry them safely. A steady rate means that a majority does not
+            respond in time.
 
       - alert: QuorateKeysNearQuota
         expr: quorate_kv_bytes > 0.8 * quorate_kv_quota_bytes
@@ -167,15 +176,17 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Memory for etcd's keys runs out
+          summary: etcd keys are close to the memory quota
           description: >-
-            They take {{ $value | humanize1024 }}B at {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}). At the quota puts are
-            refused. Compact old versions, or have it done (auto_compaction_retention).
+            etcd keys use {{ $value | humanize1024 }}B on {{ $labels.instance }} ({{ $labels.job }}
+            {{ $labels.namespace }}). Puts are rejected once the quota is reached. Compact old revisions, or set
+            auto_compaction_retention.
 
       - alert: QuorateCollectionsNearLimit
         expr: max by (job, namespace) (quorate_collections) > 58000
         labels:
           severity: warning
         annotations:
-          summary: The limit of 65,536 collections is near
-          description: "{{ $labels.job }} {{ $labels.namespace }} has {{ $value }}."
+          summary: The cluster is close to the limit of 65,536 collections
+          description: >-
+            {{ $labels.job }} {{ $labels.namespace }} has {{ $value }} collections.

@@ -3,7 +3,7 @@ rule_files:
   - alerts.yaml
 evaluation_interval: 15s
 tests:
-  # Three replicas, b is killed after two minutes and its target vanishes: nobody is missed until then, the spare is gone after.
+  # Three replicas, b is killed after two minutes and its target vanishes: the alerts fire only after that.
   - interval: 15s
     input_series:
       - series: 'up{job="quorate", instance="a"}'
@@ -37,8 +37,8 @@ tests:
               severity: warning
               job: quorate
             exp_annotations:
-              summary: The next failure stops the cluster
-              description: "Only 2 replicas of quorate  are ready: no more than a majority."
+              summary: One more failure would stop the cluster
+              description: "Only 2 replicas of quorate  are ready, which is no more than a majority."
       - eval_time: 9m
         alertname: QuorateNoLeader
         exp_alerts: []
@@ -53,10 +53,10 @@ tests:
             exp_annotations:
               summary: A liveness link is down
               description: >-
-                a (quorate ) has no link to node 2. If that node runs, port 2382 is blocked between them, and its crash
-                would be noticed by timeouts only.
+                a (quorate ) has no liveness link to node 2. If that node is running, port 2382 is blocked between them,
+                and its crash would be detected only by timeout.
 
-  # All are down: nothing but `up` is left, and that is enough.
+  # All are down: only `up` is left, which is enough to alert.
   - interval: 15s
     input_series:
       - series: 'up{job="quorate-kubernetes", namespace="prod", instance="a"}'
@@ -73,12 +73,13 @@ tests:
               job: quorate-kubernetes
               namespace: prod
             exp_annotations:
-              summary: Nobody leads; writes and fresh reads wait or fail
+              summary: The cluster has no leader; writes and linearizable reads wait or fail
               description: >-
-                No replica of quorate-kubernetes prod says that it leads. Start what is down: a majority must run and reach
-                one another. /readyz of each replica says what it waits for.
+                No replica of quorate-kubernetes prod reports that it is the leader. Start the replicas that are down: a
+                majority must be running and able to reach one another. /readyz on each replica shows what it is waiting
+                for.
 
-  # One replica has little room for keys left.
+  # One replica is close to the memory quota.
   - interval: 15s
     input_series:
       - series: 'quorate_kv_bytes{job="quorate", instance="a"}'
@@ -101,10 +102,10 @@ tests:
               job: quorate
               instance: a
             exp_annotations:
-              summary: Memory for etcd's keys runs out
+              summary: etcd keys are close to the memory quota
               description: >-
-                They take 858.3MiB at a (quorate ). At the quota puts are refused. Compact old versions, or have it done
-                (auto_compaction_retention).
+                etcd keys use 858.3MiB on a (quorate ). Puts are rejected once the quota is reached. Compact old
+                revisions, or set auto_compaction_retention.
 
   # One replica lags, and one cluster's lag is not another's.
   - interval: 15s
