@@ -312,7 +312,7 @@ mod tests {
         let cases = [
             (
                 fails(v1::CreateIndexRequest::default().proposal().map(drop)),
-                "index_type is none of AUTOINDEX, FLAT, IVF_FLAT, ",
+                "index_type is not one of AUTOINDEX, FLAT, IVF_FLAT, ",
             ),
             (
                 fails(
@@ -323,7 +323,7 @@ mod tests {
                     .proposal()
                     .map(drop),
                 ),
-                "metric_type is none of L2, IP, COSINE, ",
+                "metric_type is not one of L2, IP, COSINE, ",
             ),
             (
                 fails(
