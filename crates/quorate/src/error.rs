@@ -1,4 +1,4 @@
-//! Why a coordinator did not start: one line each, which says what to do.
+//! Startup errors. Each message is one line that says what to do.
 
 use std::fmt;
 use std::io;
@@ -9,43 +9,46 @@ use quorate_store::OpenError;
 use quorate_tls::TlsError;
 use quorate_types::{MemberName, NameError};
 
-/// See the module. Nothing was left behind: what had been opened is closed again.
+/// Why a coordinator did not start. Everything that was already opened has been closed again.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// No name was given.
-    #[error("the replica has no name; give it one of those in the list of replicas")]
+    #[error("the replica has no name; give it one of the names in the list of replicas")]
     NoName,
-    /// The name is none.
+    /// The name is not a valid replica name.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The list of replicas cannot be used.
+    /// The list of replicas is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// An address in the list has no port that others could dial.
-    #[error("the address {address} of replica {name} has port 0; list the port on which the others reach it")]
+    /// An address in the list has port 0, which other replicas cannot connect to.
+    #[error(
+        "the address {address} of replica {name} has port 0; list the port that the other replicas connect \
+         to"
+    )]
     PortZero {
-        /// Whose.
+        /// The replica that the address belongs to.
         name: MemberName,
         /// The address.
         address: String,
     },
-    /// The policy of leases would cost living clients theirs.
+    /// A value of the lease policy is out of range.
     #[error(transparent)]
     Leases(#[from] LeasePolicyError),
-    /// There is nowhere to put the data.
-    #[error("there is no place for the data; give a data directory")]
+    /// Neither a data directory nor a store was given.
+    #[error("no data directory is set; give a data directory")]
     NoStore,
-    /// A file for TLS cannot be used.
+    /// A TLS file cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// An address cannot be listened on.
+    /// A port cannot be bound.
     #[error("{}", listen_text(.what, .address, .cause))]
     Listen {
-        /// What for.
+        /// The purpose of the port.
         what: Port,
         /// `host:port`.
         address: String,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         cause: io::Error,
     },
@@ -54,7 +57,7 @@ pub enum StartError {
     Store(#[from] OpenError),
 }
 
-/// What a port is for.
+/// The purpose of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Port {
     /// Clients (gRPC).
@@ -81,15 +84,18 @@ impl fmt::Display for Port {
 fn listen_text(what: &Port, address: &str, cause: &io::Error) -> String {
     match cause.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "the address {address} (for {what}) is in use; stop the program that has it, or choose another port"
+            "the address {address} (for {what}) is in use; stop the program that uses it, or choose another \
+             port"
         ),
         io::ErrorKind::AddrNotAvailable => format!(
-            "the address {address} (for {what}) is not one of this machine's; bind to one that is, or to 0.0.0.0"
+            "the address {address} (for {what}) does not belong to this machine; bind to a local address, \
+             or to 0.0.0.0"
         ),
         io::ErrorKind::PermissionDenied => format!(
-            "the address {address} (for {what}) may not be listened on; choose a port above 1023, or another user"
+            "no permission to listen on {address} (for {what}); choose a port above 1023, or run as another \
+             user"
         ),
-        _ => format!("the address {address} (for {what}) cannot be listened on; check the host and the port"),
+        _ => format!("cannot listen on {address} (for {what}); check the host and the port"),
     }
 }
 
@@ -114,7 +120,7 @@ mod tests {
             ),
             (
                 listen(io::ErrorKind::AddrNotAvailable),
-                "is not one of this machine's; bind",
+                "does not belong to this machine; bind",
                 true,
             ),
             (

@@ -118,8 +118,8 @@ pub(crate) async fn compare(
             Verdict::Agreed => {}
             Verdict::WeDiverged => faults.raise(Fault::Diverged { index }),
             Verdict::SomebodyDiverged => tracing::error!(
-                %index,
-                "the replicas' states differ and no majority agrees; compare `quorate status` of all replicas"
+                index = index.0,
+                "replica states differ and no majority agrees; compare the digests in `quorate status`"
             ),
         }
     }

@@ -19,25 +19,25 @@ use crate::profile::{Profile, Timing};
 use crate::raft::types::LogId;
 use crate::replica::Replica;
 
-/// A replica's part in its group.
+/// A replica's role in its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It leads.
+    /// The Raft leader.
     Leader,
-    /// It follows.
+    /// A voter that follows the leader.
     Follower,
-    /// It stands for election.
+    /// A voter that is campaigning in an election.
     Candidate,
-    /// It receives the log and has no vote.
+    /// A member that receives the log but does not vote.
     Learner,
-    /// Not part of a group yet.
+    /// Not part of a cluster yet.
     Forming,
-    /// Stopped, by a fault or in order.
+    /// Stopped by a fault or by a shutdown.
     Stopped,
 }
 
 impl Role {
-    /// The name in output.
+    /// Returns the lowercase name used in status output.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,93 +51,93 @@ impl Role {
     }
 }
 
-/// May clients be sent here?
+/// Whether a replica is ready to serve clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Readiness {
-    /// Caught up, and it knows the leader or is it.
+    /// The replica has caught up, and knows the leader or is the leader.
     Ready,
-    /// Not now, for this reason.
+    /// The replica is not ready.
     NotReady {
-        /// One line.
+        /// The reason, in one line.
         why: String,
     },
 }
 
-/// A snapshot of everything worth showing. Nothing here is linearizable.
+/// A replica's local view of itself and its cluster. The values are not linearizable.
 #[derive(Debug, Clone)]
 pub struct Status {
     /// The replica's name.
     pub name: MemberName,
-    /// Its binary's version.
+    /// The version of its binary.
     pub version: String,
-    /// Absent while it is not part of a group.
+    /// The cluster id; `None` until the replica is part of a cluster.
     pub cluster: Option<ClusterId>,
-    /// Absent while it is not part of a group.
+    /// The node id; `None` until the replica is part of a cluster.
     pub node: Option<NodeId>,
-    /// Its part.
+    /// Its role.
     pub role: Role,
-    /// Who leads, as it knows.
+    /// Its view of the leadership.
     pub leadership: Leadership,
-    /// The members of its log's membership, and whether each votes.
+    /// The latest membership in its log: each member, and whether it is a voter.
     pub members: Vec<(Member, bool)>,
-    /// How often its directory was opened.
+    /// The number of times its data directory has been opened.
     pub boot_count: u64,
-    /// Since this run began.
+    /// Time since the replica started.
     pub uptime: Duration,
-    /// The last entry of its log.
+    /// The index of the last entry in its log.
     pub last_log: Option<Index>,
-    /// The last entry that it knows to be committed.
+    /// The index of the last entry that it knows to be committed.
     pub committed: Option<Index>,
-    /// The last entry that it has applied.
+    /// The index of the last entry that it has applied.
     pub applied: Option<Index>,
-    /// The last entry of its newest snapshot.
+    /// The index of the last entry in its newest snapshot.
     pub snapshot: Option<Index>,
-    /// The last entry that it has purged.
+    /// The index of the last entry that it has purged from its log.
     pub purged: Option<Index>,
-    /// The metadata's revision.
+    /// The revision of the coordinator metadata.
     pub revision: Revision,
     /// The cluster's feature level.
     pub feature_level: u32,
-    /// The digest of its state after `applied`.
+    /// The digest of its state at index `applied`.
     pub digest: u128,
-    /// The same without the place in the log and log time.
+    /// The digest without the log index and log time.
     pub content_digest: u128,
-    /// Collections in all databases.
+    /// The number of collections in all databases.
     pub collections: u64,
-    /// Partitions of all collections.
+    /// The number of partitions in all collections.
     pub partitions: u64,
-    /// Live sessions.
+    /// The number of live worker sessions.
     pub sessions: u64,
-    /// Watchers at this replica.
+    /// The number of metadata watchers on this replica.
     pub watchers: usize,
-    /// The profile that was asked for.
+    /// The configured profile.
     pub profile: Profile,
-    /// The timing in use: the profile's, or stretched.
+    /// The timeouts in use: those of the profile, increased if the network or disk was slow at startup.
     pub timing: Timing,
-    /// Median of the last log flushes.
+    /// The median duration of recent log flushes.
     pub flush_p50: Duration,
-    /// 99th percentile of the last log flushes.
+    /// The 99th percentile of the duration of recent log flushes.
     pub flush_p99: Duration,
-    /// Each other member.
+    /// The status of each other member.
     pub peers: Vec<PeerStatus>,
-    /// The last change of leader that it saw.
+    /// The last leader change that it saw.
     pub last_change: Option<LeaderChange>,
-    /// Why it has stopped.
+    /// The fault that stopped it, if any.
     pub fault: Option<Arc<Fault>>,
-    /// Things that an operator should know, one line each.
+    /// Warnings for operators, one line each.
     pub warnings: Vec<String>,
 }
 
-/// One other member, as seen from here.
+/// Another member, as seen from this replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Who.
+    /// Its node id.
     pub node: NodeId,
-    /// Our liveness link to it is up.
+    /// Whether the liveness link to it is up.
     pub linked: bool,
-    /// Median of the recent round trips on that link.
+    /// The median of recent round-trip times on that link.
     pub round_trip: Option<Duration>,
-    /// On the leader: the last entry that it is known to have.
+    /// The index of the last entry known to be replicated to it; set on the leader only.
     pub matched: Option<Index>,
 }
 
@@ -152,7 +152,7 @@ const SILENCE_TIMEOUTS: u32 = 4;
 const STRETCH_WARNING: u32 = 1;
 
 impl Replica {
-    /// Everything worth showing, now.
+    /// Returns the current status.
     #[must_use]
     pub fn status(&self) -> Status {
         let inner = self.inner();
@@ -205,7 +205,7 @@ impl Replica {
         status
     }
 
-    /// May clients be sent here?
+    /// Returns whether this replica is ready to serve clients, and if not, why.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         let not_ready = |why: String| Readiness::NotReady { why };
@@ -221,13 +221,15 @@ impl Replica {
         };
         let leadership = inner.leadership.borrow().clone();
         let Some(leader) = &leadership.leader else {
-            return not_ready("nobody is known to lead".to_owned());
+            return not_ready("no leader is known".to_owned());
         };
         if leadership.is_me && !leadership.serving {
-            return not_ready("leads, and has not committed an entry of its own yet".to_owned());
+            return not_ready(
+                "this replica is the leader but has not committed an entry in its term yet".to_owned(),
+            );
         }
         if group.raft.metrics().borrow_watched().state == ServerState::Learner {
-            return not_ready("a learner, without a vote".to_owned());
+            return not_ready("this replica is a learner and cannot vote".to_owned());
         }
         // Whoever is cut off goes on believing in the leader, and cannot know what it lacks.
         let reign = Reign {
@@ -238,7 +240,7 @@ impl Replica {
         let silence_max = inner.timing.election_max * SILENCE_TIMEOUTS;
         if let Some(silent) = silent.filter(|silent| *silent > silence_max) {
             let silent_ms = silent.as_millis();
-            return not_ready(format!("has not heard from the leader for {silent_ms} ms"));
+            return not_ready(format!("no contact with the leader for {silent_ms} ms"));
         }
         let lag = lag(group);
         if lag > READY_LAG_MAX {
@@ -251,7 +253,7 @@ impl Replica {
         self.readiness() == Readiness::Ready
     }
 
-    /// The metrics as Prometheus reads them (OpenMetrics text).
+    /// Returns the metrics in the OpenMetrics text format, for Prometheus.
     #[must_use]
     pub fn metrics_text(&self) -> String {
         let mut gauges = gauges(&self.status(), self.is_ready());
@@ -260,12 +262,12 @@ impl Replica {
             let space = group.published.kv_space();
             gauges.push(Gauge::one(
                 "kv_bytes",
-                "Memory that etcd's keys and their versions take, roughly",
+                "Approximate memory used by etcd keys and their history, in bytes",
                 space.taken_bytes as f64,
             ));
             gauges.push(Gauge::one(
                 "kv_quota_bytes",
-                "What they may take before puts are refused",
+                "Memory that etcd keys and their history may use before puts are rejected, in bytes",
                 space.quota_bytes as f64,
             ));
         }
@@ -355,8 +357,8 @@ fn warn(status: &mut Status) {
     let stretch = status.timing.stretch(way);
     if stretch > STRETCH_WARNING {
         status.warnings.push(format!(
-            "a round trip and a flush take {:.1} ms (99th percentile), which the election timeout of {} ms does not \
-             leave room for: use a quicker disk, or a profile with longer timeouts than {}",
+            "a round trip and a log flush take {:.1} ms (99th percentile), which is too slow for the \
+             election timeout of {} ms; use a faster disk, or a profile with longer timeouts than {}",
             way.as_secs_f64() * 1e3,
             status.timing.election_min.as_millis(),
             status.profile
@@ -364,16 +366,18 @@ fn warn(status: &mut Status) {
     }
     if status.timing != status.profile.timing() {
         status.warnings.push(format!(
-            "the timeouts of profile {} were stretched to an election timeout of {} ms, because a round trip and a flush took \
-             long when this replica started",
+            "the timeouts of profile {} were increased to an election timeout of {} ms, because a round \
+             trip and a log flush were slow when this replica started",
             status.profile,
             status.timing.election_min.as_millis()
         ));
     }
     for peer in status.peers.iter().filter(|peer| !peer.linked) {
-        status
-            .warnings
-            .push(format!("node {} cannot be reached", peer.node));
+        let named = match status.members.iter().find(|(member, _)| member.node == peer.node) {
+            Some((member, _)) => format!("{} (node {})", member.name, peer.node),
+            None => format!("node {}", peer.node),
+        };
+        status.warnings.push(format!("{named} cannot be reached"));
     }
 }
 
@@ -388,7 +392,7 @@ fn free_works(image: &Image) -> Gauge {
     };
     Gauge {
         name: "free_works",
-        help: "Works that no worker holds, by kind; a hundred thousand stands for more",
+        help: "Assignments that no worker holds, by kind; the count stops at 100000",
         values: WorkKind::ALL.iter().map(free).collect(),
     }
 }
@@ -408,51 +412,59 @@ fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
     vec![
         Gauge::one(
             "is_leader",
-            "This replica leads",
+            "1 if this replica is the leader, otherwise 0",
             flag(status.role == Role::Leader),
         ),
-        Gauge::one("is_ready", "This replica is ready, as /readyz says", flag(ready)),
+        Gauge::one(
+            "is_ready",
+            "1 if this replica is ready, as reported by /readyz, otherwise 0",
+            flag(ready),
+        ),
         Gauge::one(
             "has_leader",
-            "This replica knows a leader",
+            "1 if this replica knows the current leader, otherwise 0",
             flag(status.leadership.leader.is_some()),
         ),
         Gauge::one(
             "term",
-            "The highest term that this replica has seen",
+            "Highest Raft term that this replica has seen",
             status.leadership.term.0 as f64,
         ),
         Gauge::one(
             "log_last_index",
-            "The last entry of the log; -1 for none",
+            "Index of the last log entry; -1 if there is none",
             index(status.last_log),
         ),
         Gauge::one(
             "log_committed_index",
-            "The last entry known to be committed; -1 for none",
+            "Index of the last entry known to be committed; -1 if there is none",
             index(status.committed),
         ),
         Gauge::one(
             "log_applied_index",
-            "The last entry applied; -1 for none",
+            "Index of the last applied entry; -1 if there is none",
             index(status.applied),
         ),
         Gauge::one(
             "log_snapshot_index",
-            "The last entry of the newest snapshot; -1 for none",
+            "Index of the last entry in the newest snapshot; -1 if there is none",
             index(status.snapshot),
         ),
         Gauge::one(
             "log_flush_p50_seconds",
-            "Median of the last log flushes",
+            "Median duration of recent log flushes",
             status.flush_p50.as_secs_f64(),
         ),
         Gauge::one(
             "log_flush_p99_seconds",
-            "99th percentile of the last log flushes",
+            "99th percentile of the duration of recent log flushes",
             status.flush_p99.as_secs_f64(),
         ),
-        Gauge::one("revision", "Revision of the metadata", status.revision.0 as f64),
+        Gauge::one(
+            "revision",
+            "Current revision of the coordinator metadata",
+            status.revision.0 as f64,
+        ),
         Gauge::one(
             "feature_level",
             "The cluster's feature level",
@@ -460,39 +472,47 @@ fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
         ),
         Gauge::one(
             "collections",
-            "Collections in all databases",
+            "Number of collections in all databases",
             status.collections as f64,
         ),
         Gauge::one(
             "partitions",
-            "Partitions of all collections",
+            "Number of partitions in all collections",
             status.partitions as f64,
         ),
-        Gauge::one("sessions", "Live sessions of workers", status.sessions as f64),
-        Gauge::one("watchers", "Watchers at this replica", status.watchers as f64),
+        Gauge::one(
+            "sessions",
+            "Number of live worker sessions",
+            status.sessions as f64,
+        ),
+        Gauge::one(
+            "watchers",
+            "Number of metadata watchers on this replica",
+            status.watchers as f64,
+        ),
         Gauge::one(
             "boots",
-            "How often the data directory was opened",
+            "Number of times the data directory has been opened",
             status.boot_count as f64,
         ),
         Gauge {
             name: "peer_linked",
-            help: "The liveness link to the peer is up",
+            help: "1 if the liveness link to the peer is up, otherwise 0",
             values: peers(|peer| Some(f64::from(u8::from(peer.linked)))),
         },
         Gauge {
             name: "peer_round_trip_seconds",
-            help: "Median round trip on the liveness link to the peer",
+            help: "Median round-trip time on the liveness link to the peer",
             values: peers(|peer| peer.round_trip.map(|took| took.as_secs_f64())),
         },
         Gauge {
             name: "peer_matched_index",
-            help: "On the leader: the last entry that the peer is known to have",
+            help: "Index of the last entry known to be replicated to the peer; reported by the leader only",
             values: peers(|peer| peer.matched.map(|matched| matched.0 as f64)),
         },
         Gauge::one(
             "leader_change_seconds",
-            "How long the last change of leader took, as this replica saw it",
+            "Duration of the last leader change, as seen by this replica",
             status
                 .last_change
                 .as_ref()

@@ -16,15 +16,19 @@ const ORPHAN_GRACE_MAX: Duration = Duration::from_secs(600);
 /// Shortest wait for a silent client: what a network may be away for without anybody's being dead.
 const SILENT_AFTER_MIN: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Optional extensions to etcd's leases. With the default policy, leases behave exactly as in etcd.
+///
+/// Use the same policy on every replica: the current leader's grace period applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeasePolicy {
-    /// A lease whose keeper's connection broke is revoked after this, unless there is a sign of life; `None`: never before its
-    /// time to live is up, as in etcd.
+    /// Revokes a lease this long after its holder's connection breaks, unless the holder returns. With
+    /// `None`, leases expire only by TTL, as in etcd.
     pub orphan_grace: Option<Duration>,
-    /// A client that does not answer pings is taken for gone after this; then the grace begins.
+    /// A client that does not respond to pings for this long counts as disconnected, and its grace period
+    /// begins.
     pub silent_after: Duration,
-    /// Longest time to live that is granted, seconds; the answer states it, and clients keep to that. `None`: as asked for.
+    /// The longest TTL to grant, in seconds. The grant response tells the client the reduced TTL. With
+    /// `None`, the requested TTL is not capped.
     pub ttl_max_s: Option<u64>,
 }
 
@@ -38,14 +42,14 @@ impl Default for LeasePolicy {
     }
 }
 
-/// What is wrong with a policy.
+/// Why a [`LeasePolicy`] is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeasePolicyError {
-    /// The grace.
+    /// `orphan_grace` is out of range.
     OrphanGrace(Duration),
-    /// The wait for a silent client.
+    /// `silent_after` is out of range.
     SilentAfter(Duration),
-    /// The longest time to live.
+    /// `ttl_max_s` is out of range.
     TtlMax(u64),
 }
 
@@ -55,24 +59,25 @@ impl std::fmt::Display for LeasePolicyError {
         match self {
             Self::OrphanGrace(grace) if *grace < ORPHAN_GRACE_MIN => write!(
                 f,
-                "lease.orphan_grace: {} ms is too short; give off, or at least {min} ms: etcd's Go client waits 500 ms before it \
-                 opens its keepalive again",
+                "lease.orphan_grace: {} ms is too short; set it to off, or to at least {min} ms, because \
+                 etcd's Go client waits 500 ms before it reopens its keepalive stream",
                 grace.as_millis()
             ),
             Self::OrphanGrace(grace) => write!(
                 f,
-                "lease.orphan_grace: {} s is too long; give off, or at most {max} s",
+                "lease.orphan_grace: {} s is too long; set it to off, or to at most {max} s",
                 grace.as_secs()
             ),
             Self::SilentAfter(after) => write!(
                 f,
-                "lease.silent_after: {} ms is out of range; give {} s to {max} s",
+                "lease.silent_after: {} ms is out of range; use {} s to {max} s",
                 after.as_millis(),
                 SILENT_AFTER_MIN.as_secs()
             ),
             Self::TtlMax(ttl_s) => write!(
                 f,
-                "lease.ttl_max_s: {ttl_s} is out of range; give {LEASE_TTL_S_MIN} to {KV_LEASE_TTL_S_MAX}, or leave it out"
+                "lease.ttl_max_s: {ttl_s} is out of range; use {LEASE_TTL_S_MIN} to {KV_LEASE_TTL_S_MAX}, \
+                 or leave it unset"
             ),
         }
     }
@@ -81,10 +86,10 @@ impl std::fmt::Display for LeasePolicyError {
 impl std::error::Error for LeasePolicyError {}
 
 impl LeasePolicy {
-    /// Checks the policy.
+    /// Validates the policy.
     ///
     /// # Errors
-    /// [`LeasePolicyError`] says what to change.
+    /// [`LeasePolicyError`] if a value is out of range.
     pub fn checked(self) -> Result<Self, LeasePolicyError> {
         if let Some(grace) = self.orphan_grace
             && !(ORPHAN_GRACE_MIN..=ORPHAN_GRACE_MAX).contains(&grace)
@@ -130,7 +135,7 @@ mod tests {
                 "too short",
                 grace(799),
                 Some(
-                    "lease.orphan_grace: 799 ms is too short; give off, or at least 800 ms: etcd's Go client waits 500 ms",
+                    "lease.orphan_grace: 799 ms is too short; set it to off, or to at least 800 ms, because etcd's Go client waits 500 ms",
                 ),
             ),
             (
@@ -147,13 +152,13 @@ mod tests {
             (
                 "too short a silence",
                 silent(999),
-                Some("lease.silent_after: 999 ms is out of range; give 1 s to 600 s"),
+                Some("lease.silent_after: 999 ms is out of range; use 1 s to 600 s"),
             ),
             ("the shortest time to live", capped(2), None),
             (
                 "shorter than any",
                 capped(1),
-                Some("lease.ttl_max_s: 1 is out of range; give 2 to"),
+                Some("lease.ttl_max_s: 1 is out of range; use 2 to"),
             ),
             ("none", capped(0), Some("lease.ttl_max_s: 0 is out of range")),
         ];

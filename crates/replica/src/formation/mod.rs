@@ -257,7 +257,7 @@ impl Formed {
             for _ in 0..REDIRECTS_MAX {
                 match join(cluster, &applicant, &address, network).await {
                     Ok(Joining::Joined(node)) => {
-                        tracing::info!(%cluster, %node, "joined a running cluster as a learner");
+                        tracing::info!(%cluster, node = node.0, "joined a running cluster as a learner");
                         let directory = Directory {
                             cluster,
                             node,
@@ -271,8 +271,8 @@ impl Formed {
                     }
                     Ok(Joining::Leader(leader)) if leader.is_empty() => {
                         why = format!(
-                            "waiting to join the cluster that {} belongs to: it has no leader now; when a majority of \
-                             its data directories is gone for good, it never will",
+                            "waiting to join the cluster that {} belongs to: it has no leader, and cannot \
+                             elect one if a majority of its data directories is permanently lost",
                             peer.name
                         );
                         break;

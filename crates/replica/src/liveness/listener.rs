@@ -71,7 +71,7 @@ async fn hold(
     let theirs = match timeout(GREETING_TIMEOUT, greet(&mut stream, me)).await {
         Ok(Ok(theirs)) => theirs,
         Ok(Err(error)) => {
-            tracing::debug!(%error, "a stranger on the liveness port");
+            tracing::debug!(%error, "a connection to the liveness port failed the handshake");
             return;
         }
         Err(_) => return,
@@ -81,8 +81,8 @@ async fn hold(
         let mut warned_of = warned_of.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *warned_of, stranger) != stranger {
             tracing::warn!(
-                cluster = %theirs.cluster, node = %theirs.node,
-                "a replica of another cluster dials this one's liveness port; check its list of peers"
+                cluster = %theirs.cluster, node = theirs.node.0,
+                "a replica of another cluster connected to the liveness port; check its replica list"
             );
         }
         return;

@@ -17,7 +17,7 @@ fn named<T: Copy + std::fmt::Display>(field: &str, name: &str, all: &[T]) -> Res
     let found = known.find(|known| known.to_string() == name);
     found.copied().ok_or_else(|| {
         let all: Vec<_> = all.iter().map(T::to_string).collect();
-        Malformed::new(field, format!("is none of {}", all.join(", ")))
+        Malformed::new(field, format!("is not one of {}", all.join(", ")))
     })
 }
 
@@ -312,7 +312,7 @@ mod tests {
         let cases = [
             (
                 fails(v1::CreateIndexRequest::default().proposal().map(drop)),
-                "index_type is none of AUTOINDEX, FLAT, IVF_FLAT, ",
+                "index_type is not one of AUTOINDEX, FLAT, IVF_FLAT, ",
             ),
             (
                 fails(
@@ -323,7 +323,7 @@ mod tests {
                     .proposal()
                     .map(drop),
                 ),
-                "metric_type is none of L2, IP, COSINE, ",
+                "metric_type is not one of L2, IP, COSINE, ",
             ),
             (
                 fails(
