@@ -8,7 +8,7 @@
 services:
   a: &replica
     environment: &policy
-      # Off without these: then a crashed holder's lease runs out as in etcd. See README.md beside this file.
+      # Without this, a crashed client's lease lasts until its TTL runs out, as in etcd. See docs/milvus.md.
       QUORATE_LEASE_ORPHAN_GRACE: 1s
       QUORATE_LEASE_TTL_MAX_S: "10"
       # Milvus never compacts; its own manifests give etcd these.

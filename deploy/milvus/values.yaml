@@ -18,8 +18,8 @@ rootCoordinator: &standby
 queryCoordinator: *standby
 dataCoordinator: *standby
 indexCoordinator: *standby
-# A coordinator that is told to stop ends at once, and its standby takes over; whoever calls it tries again soon. See README.md
-# beside this file.
+# A coordinator that is told to stop ends at once, and its standby takes over; whoever calls it tries again soon. See
+# docs/milvus.md.
 extraConfigFiles:
   user.yaml: |
     grpc:

@@ -7,7 +7,7 @@ metadata:
 spec:
   serviceName: quorate-peers
   # Scaling takes one more step, because a new replica does not vote by itself and one that is switched off is not removed by
-  # that: see "Scaling" in deploy/README.md.
+  # that: see "Scale" in docs/kubernetes.md.
   replicas: 3
   # All at once: the first start needs all of them, and after a power cut no replica may wait for the one before it. Rolling
   # updates still take one replica after the other.
