@@ -12,9 +12,6 @@ spec:
             # is replaced within a second or two, not when its session's 60 s are over.
             - name: QUORATE_LEASE_ORPHAN_GRACE
               value: 1s
-            # For hosts that die without a word: no lease is granted for longer.
-            - name: QUORATE_LEASE_TTL_MAX_S
-              value: "10"
             # Milvus never compacts; its own manifests give etcd these.
             - name: QUORATE_AUTO_COMPACTION_MODE
               value: revision
