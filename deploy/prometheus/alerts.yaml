@@ -1,4 +1,4 @@
-# Alerts for Quorate's metrics (docs/reference/metrics.md). A group's size is taken from the replicas themselves, as the
+# Alerts for Quorate's metrics (ARCHITECTURE.md lists them). A group's size is taken from the replicas themselves, as the
 # peers of one and itself: a replica whose scrape target has vanished is still missed.
 groups:
   - name: quorate
