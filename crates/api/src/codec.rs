@@ -4,8 +4,10 @@
 
 use std::marker::PhantomData;
 
-use prost::Message;
-use tonic::codec::{BufferSettings, Codec};
+use prost::bytes::{Buf, BufMut, Bytes};
+use prost::{DecodeError, Message};
+use tonic::Status;
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
 /// Each call begins with so much room in either direction, and takes more when a message needs it. With tonic's own 8,192 bytes a
@@ -45,4 +47,58 @@ where
     fn decoder(&mut self) -> Self::Decoder {
         ProstDecoder::new(room())
     }
+}
+
+/// Sends messages that are already encoded, and decodes with a function. With it many methods share one copy of tonic's generic code,
+/// which otherwise is compiled for each pair of message types.
+#[derive(Debug)]
+pub struct BytesCodec<U>(pub fn(Bytes) -> Result<U, DecodeError>);
+
+impl<U: Send + 'static> Codec for BytesCodec<U> {
+    type Encode = Bytes;
+    type Decode = U;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self(self.0)
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self(self.0)
+    }
+}
+
+impl<U> Encoder for BytesCodec<U> {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put(message);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        room()
+    }
+}
+
+impl<U> Decoder for BytesCodec<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        let message = self.0(buffer.copy_to_bytes(buffer.remaining()));
+        message.map(Some).map_err(undecodable)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        room()
+    }
+}
+
+/// The status that tonic-prost returns for a message that cannot be decoded.
+#[must_use]
+pub fn undecodable(error: DecodeError) -> Status {
+    Status::internal(error.to_string())
 }

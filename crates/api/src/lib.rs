@@ -8,7 +8,7 @@ mod codec;
 mod detail;
 mod timeout;
 
-pub use codec::LeanCodec;
+pub use codec::{BytesCodec, LeanCodec, undecodable};
 pub use detail::{DetailError, decode_detail, decode_status, encode_status, status_with_detail};
 pub use timeout::timeout_of;
 

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::Response;
 
 use crate::builder::Builder;
-use crate::call::{Effect, Method, Plan, Target};
+use crate::call::{Effect, Plan, Target};
 use crate::catalog::Catalog;
 use crate::cluster::Cluster;
 use crate::core::{Core, Handle};
@@ -219,22 +219,21 @@ impl Client {
         self.deadline
     }
 
-    pub(crate) async fn write<W: Unary>(&self, write: W) -> Result<W::Answer, Error> {
+    pub(crate) async fn write<W>(&self, write: W) -> Result<W::Answer, Error>
+    where
+        W: Unary<Answer: prost::Message + Default>,
+    {
         self.core().write(self.deadline, write).await
     }
 
     /// A linearizable read, from the leader.
-    pub(crate) async fn read<Q, A>(
-        &self,
-        name: &'static str,
-        message: Q,
-        method: Method<Q, A>,
-    ) -> Result<A, Error>
+    pub(crate) async fn read<Q, A>(&self, path: &'static str, message: Q) -> Result<A, Error>
     where
-        Q: prost::Message + Clone,
+        Q: prost::Message,
+        A: prost::Message + Default + 'static,
     {
-        let plan = Plan::new(name, Target::Leader, Effect::None, self.deadline);
-        let answer: Response<A> = self.core().call(plan, message, method).await?;
+        let plan = Plan::new(path, Target::Leader, Effect::None, self.deadline);
+        let answer: Response<A> = self.core().call(plan, &message).await?;
         Ok(answer.into_inner())
     }
 }

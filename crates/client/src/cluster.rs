@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use quorate_api::v1;
 use quorate_types::{NodeId, Term};
 use tokio::time::{Instant, sleep};
+use tonic::Response;
 
 use crate::call::{Effect, Plan, Target};
 use crate::client::Client;
@@ -32,14 +32,14 @@ impl Cluster {
     /// [`Error::Unavailable`] if the replica does not respond before the deadline; the message gives the
     /// cause. Use a short deadline ([`Client::with_deadline`]) if the replica may be down.
     pub async fn status(&self, node: NodeId) -> Result<v1::StatusResponse, Error> {
-        let plan = Plan::new("Status", Target::Node(node), Effect::None, self.client.patience());
-        let answer = self
-            .client
-            .core()
-            .call(plan, v1::StatusRequest {}, |wire, request| {
-                async move { v1::cluster_client::ClusterClient::new(wire).status(request).await }.boxed()
-            });
-        Ok(answer.await?.into_inner())
+        let plan = Plan::new(
+            "/quorate.v1.Cluster/Status",
+            Target::Node(node),
+            Effect::None,
+            self.client.patience(),
+        );
+        let response = self.client.core().call(plan, &v1::StatusRequest {}).await?;
+        Ok(response.into_inner())
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date voter, and returns the new leader.
@@ -53,7 +53,12 @@ impl Cluster {
     /// See [`Error`].
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<Leader, Error> {
         let patience = self.client.patience();
-        let plan = Plan::new("TransferLeadership", Target::Leader, Effect::Once, patience);
+        let plan = Plan::new(
+            "/quorate.v1.Cluster/TransferLeadership",
+            Target::Leader,
+            Effect::Once,
+            patience,
+        );
         let before = self.client.ready().await?;
         let before = (before.term, before.node);
         loop {
@@ -79,15 +84,9 @@ impl Cluster {
         let request = v1::TransferLeadershipRequest {
             to: to.map_or(0, |node| node.0),
         };
-        let answer = self.client.core().call(plan, request, |wire, request| {
-            async move {
-                v1::cluster_client::ClusterClient::new(wire)
-                    .transfer_leadership(request)
-                    .await
-            }
-            .boxed()
-        });
-        let hint = answer.await?.into_inner().leader;
+        let response: Response<v1::TransferLeadershipResponse> =
+            self.client.core().call(plan, &request).await?;
+        let hint = response.into_inner().leader;
         let leader = hint.as_ref().and_then(Leader::from_hint);
         let leader =
             leader.ok_or_else(|| Error::protocol("the leadership transfer response names no leader"))?;
@@ -105,15 +104,13 @@ impl Cluster {
         change: v1::ChangeMembersRequest,
     ) -> Result<Vec<v1::MemberInfo>, Error> {
         let plan = Plan::new(
-            "ChangeMembers",
+            "/quorate.v1.Members/Change",
             Target::Leader,
             Effect::None,
             self.client.patience(),
         );
-        let answer = self.client.core().call(plan, change, |wire, request| {
-            async move { v1::members_client::MembersClient::new(wire).change(request).await }.boxed()
-        });
-        Ok(answer.await?.into_inner().members)
+        let response: Response<v1::ChangeMembersResponse> = self.client.core().call(plan, &change).await?;
+        Ok(response.into_inner().members)
     }
 
     /// Waits until another leads than `before`, or, if `anybody` will do, until somebody leads.

@@ -3,13 +3,12 @@
 //! Promises: those of [`Root`](crate::Root): a write is executed at most once, a read shows every write that was answered
 //! before it was asked. Left out on purpose: what the calls mean; that stands with the messages of `quorate.v1`.
 
-use futures_util::{FutureExt, Stream};
+use futures_util::Stream;
 use quorate_api::v1;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::pages::rows;
-use crate::wire::ANSWER_BYTES_MAX;
 
 /// The `Data` service: segments and channels. It identifies collections by id. Reads are linearizable, and
 /// each write is applied at most once.
@@ -43,15 +42,7 @@ macro_rules! reads {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client
-                        .read($name, request, |wire, request| {
-                            async move {
-                                let client = v1::data_client::DataClient::new(wire);
-                                client.max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
-                            }
-                            .boxed()
-                        })
-                        .await
+                    self.client.read(concat!("/quorate.v1.Data/", $name), request).await
                 }
             )*
         }

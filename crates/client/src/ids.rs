@@ -79,9 +79,14 @@ impl Giver for Asking {
     const MAX: u64 = IDS_PER_REQUEST_MAX;
 
     async fn get(&mut self, count: u64) -> Result<u64, Error> {
-        let plan = Plan::new("AllocID", Target::Leader, Effect::None, SHARED_PATIENCE);
+        let plan = Plan::new(
+            v1::AllocIdRequest::PATH,
+            Target::Leader,
+            Effect::None,
+            SHARED_PATIENCE,
+        );
         let request = v1::AllocIdRequest { request: None, count };
-        let call = self.0.call(plan, request, v1::AllocIdRequest::METHOD);
+        let call = self.0.call(plan, &request);
         Ok(given(call.await?.get_ref(), count)?.start)
     }
 }

@@ -2,13 +2,12 @@
 //!
 //! Promises: as for [`Root`](crate::Root). Left out on purpose: waiting for a build; who waits asks for its progress.
 
-use futures_util::{FutureExt, Stream};
+use futures_util::Stream;
 use quorate_api::v1;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::pages::rows;
-use crate::wire::ANSWER_BYTES_MAX;
 
 /// The `Index` service. An empty database name means "default".
 #[derive(Debug, Clone)]
@@ -41,15 +40,7 @@ macro_rules! reads {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client
-                        .read($name, request, |wire, request| {
-                            async move {
-                                let client = v1::index_client::IndexClient::new(wire);
-                                client.max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
-                            }
-                            .boxed()
-                        })
-                        .await
+                    self.client.read(concat!("/quorate.v1.Index/", $name), request).await
                 }
             )*
         }

@@ -3,11 +3,7 @@
 //! Promises: one table for all of them, so that a write by itself and the same write in a stream cannot differ.
 //! Left out on purpose: sending; see [`crate::once`] and [`crate::writes`].
 
-use futures_util::FutureExt;
 use quorate_api::v1;
-
-use crate::call::Method;
-use crate::wire::{ANSWER_BYTES_MAX, Wire};
 
 /// A `quorate.v1` write that the cluster applies at most once. Every write with a request id implements this
 /// trait. The client overwrites the message's `request` field.
@@ -36,7 +32,8 @@ pub(crate) mod sealed {
 
 /// How a write travels by itself.
 pub(crate) trait Unary: Numbered {
-    const METHOD: Method<Self, Self::Answer>;
+    /// The path of its gRPC method.
+    const PATH: &'static str;
 }
 
 /// Puts a request id into a streamed write.
@@ -47,7 +44,7 @@ pub(crate) fn renumbered(write: &v1::write_request::Write, id: v1::RequestId) ->
 }
 
 macro_rules! writes {
-    ($($request:ident -> $answer:ident, $variant:ident, $method:ident of $module:ident::$client:ident;)*) => {
+    ($($request:ident -> $answer:ident, $variant:ident, $path:literal;)*) => {
         fn set_id(write: &mut v1::write_request::Write, id: v1::RequestId) {
             match write {
                 $(v1::write_request::Write::$variant(write) => write.request = Some(id),)*
@@ -80,50 +77,44 @@ macro_rules! writes {
             }
 
             impl Unary for v1::$request {
-                const METHOD: Method<Self, Self::Answer> = |wire: Wire, request| {
-                    async move {
-                        let client = v1::$module::$client::new(wire);
-                        client.max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
-                    }
-                    .boxed()
-                };
+                const PATH: &'static str = concat!("/quorate.v1.", $path);
             }
         )*
     };
 }
 
 writes! {
-    CreateDatabaseRequest -> CreateDatabaseResponse, CreateDatabase, create_database of root_client::RootClient;
-    DropDatabaseRequest -> DropDatabaseResponse, DropDatabase, drop_database of root_client::RootClient;
-    AlterDatabaseRequest -> AlterDatabaseResponse, AlterDatabase, alter_database of root_client::RootClient;
-    CreateCollectionRequest -> CreateCollectionResponse, CreateCollection, create_collection of root_client::RootClient;
-    DropCollectionRequest -> DropCollectionResponse, DropCollection, drop_collection of root_client::RootClient;
-    AlterCollectionRequest -> AlterCollectionResponse, AlterCollection, alter_collection of root_client::RootClient;
-    RenameCollectionRequest -> RenameCollectionResponse, RenameCollection, rename_collection of root_client::RootClient;
-    CreatePartitionRequest -> CreatePartitionResponse, CreatePartition, create_partition of root_client::RootClient;
-    DropPartitionRequest -> DropPartitionResponse, DropPartition, drop_partition of root_client::RootClient;
-    CreateAliasRequest -> CreateAliasResponse, CreateAlias, create_alias of root_client::RootClient;
-    DropAliasRequest -> DropAliasResponse, DropAlias, drop_alias of root_client::RootClient;
-    AlterAliasRequest -> AlterAliasResponse, AlterAlias, alter_alias of root_client::RootClient;
-    AllocIdRequest -> AllocIdResponse, AllocId, alloc_id of ids_client::IdsClient;
-    LoadCollectionRequest -> LoadCollectionResponse, LoadCollection, load_collection of query_client::QueryClient;
-    ReleaseCollectionRequest -> ReleaseCollectionResponse, ReleaseCollection, release_collection of query_client::QueryClient;
-    LoadPartitionsRequest -> LoadPartitionsResponse, LoadPartitions, load_partitions of query_client::QueryClient;
-    ReleasePartitionsRequest -> ReleasePartitionsResponse, ReleasePartitions, release_partitions of query_client::QueryClient;
-    CreateResourceGroupRequest -> CreateResourceGroupResponse, CreateResourceGroup, create_resource_group of query_client::QueryClient;
-    DropResourceGroupRequest -> DropResourceGroupResponse, DropResourceGroup, drop_resource_group of query_client::QueryClient;
-    TransferNodeRequest -> TransferNodeResponse, TransferNode, transfer_node of query_client::QueryClient;
-    TransferReplicaRequest -> TransferReplicaResponse, TransferReplica, transfer_replica of query_client::QueryClient;
-    SuspendBalanceRequest -> SuspendBalanceResponse, SuspendBalance, suspend_balance of query_client::QueryClient;
-    ResumeBalanceRequest -> ResumeBalanceResponse, ResumeBalance, resume_balance of query_client::QueryClient;
-    AssignSegmentRequest -> AssignSegmentResponse, AssignSegment, assign_segment of data_client::DataClient;
-    FlushRequest -> FlushResponse, Flush, flush of data_client::DataClient;
-    FlushAllRequest -> FlushAllResponse, FlushAll, flush_all of data_client::DataClient;
-    SaveBinlogPathsRequest -> SaveBinlogPathsResponse, SaveBinlogPaths, save_binlog_paths of data_client::DataClient;
-    UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse, UpdateChannelCheckpoint, update_channel_checkpoint of data_client::DataClient;
-    CompleteCompactionRequest -> CompleteCompactionResponse, CompleteCompaction, complete_compaction of data_client::DataClient;
-    DropSegmentsRequest -> DropSegmentsResponse, DropSegments, drop_segments of data_client::DataClient;
-    CreateIndexRequest -> CreateIndexResponse, CreateIndex, create_index of index_client::IndexClient;
-    AlterIndexRequest -> AlterIndexResponse, AlterIndex, alter_index of index_client::IndexClient;
-    DropIndexRequest -> DropIndexResponse, DropIndex, drop_index of index_client::IndexClient;
+    CreateDatabaseRequest -> CreateDatabaseResponse, CreateDatabase, "Root/CreateDatabase";
+    DropDatabaseRequest -> DropDatabaseResponse, DropDatabase, "Root/DropDatabase";
+    AlterDatabaseRequest -> AlterDatabaseResponse, AlterDatabase, "Root/AlterDatabase";
+    CreateCollectionRequest -> CreateCollectionResponse, CreateCollection, "Root/CreateCollection";
+    DropCollectionRequest -> DropCollectionResponse, DropCollection, "Root/DropCollection";
+    AlterCollectionRequest -> AlterCollectionResponse, AlterCollection, "Root/AlterCollection";
+    RenameCollectionRequest -> RenameCollectionResponse, RenameCollection, "Root/RenameCollection";
+    CreatePartitionRequest -> CreatePartitionResponse, CreatePartition, "Root/CreatePartition";
+    DropPartitionRequest -> DropPartitionResponse, DropPartition, "Root/DropPartition";
+    CreateAliasRequest -> CreateAliasResponse, CreateAlias, "Root/CreateAlias";
+    DropAliasRequest -> DropAliasResponse, DropAlias, "Root/DropAlias";
+    AlterAliasRequest -> AlterAliasResponse, AlterAlias, "Root/AlterAlias";
+    AllocIdRequest -> AllocIdResponse, AllocId, "Ids/AllocID";
+    LoadCollectionRequest -> LoadCollectionResponse, LoadCollection, "Query/LoadCollection";
+    ReleaseCollectionRequest -> ReleaseCollectionResponse, ReleaseCollection, "Query/ReleaseCollection";
+    LoadPartitionsRequest -> LoadPartitionsResponse, LoadPartitions, "Query/LoadPartitions";
+    ReleasePartitionsRequest -> ReleasePartitionsResponse, ReleasePartitions, "Query/ReleasePartitions";
+    CreateResourceGroupRequest -> CreateResourceGroupResponse, CreateResourceGroup, "Query/CreateResourceGroup";
+    DropResourceGroupRequest -> DropResourceGroupResponse, DropResourceGroup, "Query/DropResourceGroup";
+    TransferNodeRequest -> TransferNodeResponse, TransferNode, "Query/TransferNode";
+    TransferReplicaRequest -> TransferReplicaResponse, TransferReplica, "Query/TransferReplica";
+    SuspendBalanceRequest -> SuspendBalanceResponse, SuspendBalance, "Query/SuspendBalance";
+    ResumeBalanceRequest -> ResumeBalanceResponse, ResumeBalance, "Query/ResumeBalance";
+    AssignSegmentRequest -> AssignSegmentResponse, AssignSegment, "Data/AssignSegment";
+    FlushRequest -> FlushResponse, Flush, "Data/Flush";
+    FlushAllRequest -> FlushAllResponse, FlushAll, "Data/FlushAll";
+    SaveBinlogPathsRequest -> SaveBinlogPathsResponse, SaveBinlogPaths, "Data/SaveBinlogPaths";
+    UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse, UpdateChannelCheckpoint, "Data/UpdateChannelCheckpoint";
+    CompleteCompactionRequest -> CompleteCompactionResponse, CompleteCompaction, "Data/CompleteCompaction";
+    DropSegmentsRequest -> DropSegmentsResponse, DropSegments, "Data/DropSegments";
+    CreateIndexRequest -> CreateIndexResponse, CreateIndex, "Index/CreateIndex";
+    AlterIndexRequest -> AlterIndexResponse, AlterIndex, "Index/AlterIndex";
+    DropIndexRequest -> DropIndexResponse, DropIndex, "Index/DropIndex";
 }

@@ -3,13 +3,12 @@
 //! Promises: a write is executed at most once (see [`Error::Unavailable`] for what remains open); a read shows every write that was
 //! answered before it was asked. Left out on purpose: waiting until something is loaded; who needs it asks again.
 
-use futures_util::{FutureExt, Stream};
+use futures_util::Stream;
 use quorate_api::v1;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::pages::rows;
-use crate::wire::ANSWER_BYTES_MAX;
 
 /// The `Query` service: loaded collections, their replicas, and resource groups. An empty database name means
 /// "default", and an empty resource group name means the default group.
@@ -43,15 +42,7 @@ macro_rules! reads {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client
-                        .read($name, request, |wire, request| {
-                            async move {
-                                let client = v1::query_client::QueryClient::new(wire);
-                                client.max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
-                            }
-                            .boxed()
-                        })
-                        .await
+                    self.client.read(concat!("/quorate.v1.Query/", $name), request).await
                 }
             )*
         }

@@ -40,18 +40,21 @@ impl Snapshots {
     /// # Errors
     /// See [`Error`].
     pub async fn save(&self) -> Result<Saving, Error> {
-        let plan = Plan::new("Save", Target::Leader, Effect::None, self.client.patience());
-        let answer = self
-            .client
-            .core()
-            .call(plan, v1::SaveSnapshotRequest {}, |wire, request| {
-                async move {
-                    v1::snapshots_client::SnapshotsClient::new(wire)
-                        .save(request)
-                        .await
-                }
-                .boxed()
-            });
+        let plan = Plan::new(
+            "/quorate.v1.Snapshots/Save",
+            Target::Leader,
+            Effect::None,
+            self.client.patience(),
+        );
+        let answer = self.client.core().call_with(plan, |wire| {
+            let request = plan.request(v1::SaveSnapshotRequest {});
+            async move {
+                v1::snapshots_client::SnapshotsClient::new(wire)
+                    .save(request)
+                    .await
+            }
+            .boxed()
+        });
         let answer: Response<Streaming<v1::SaveSnapshotResponse>> = answer.await?;
         let mut saving = Saving {
             client: self.client.clone(),

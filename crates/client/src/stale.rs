@@ -6,15 +6,13 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use quorate_api::v1;
 use quorate_types::NodeId;
 use tonic::Response;
 
-use crate::call::{Effect, Method, Plan, Target};
+use crate::call::{Effect, Plan, Target};
 use crate::client::Client;
 use crate::error::Error;
-use crate::wire::ANSWER_BYTES_MAX;
 
 /// The `StaleRoot` service: catalog reads from any replica. A response reflects a state that the cluster once
 /// had, identified by its [`v1::ReadPosition`]. Consecutive reads may go to different replicas, so a later
@@ -44,14 +42,7 @@ macro_rules! reads {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<Stale<v1::$answer>, Error> {
-                    self.read($name, request, |wire, request| {
-                        async move {
-                            let client = v1::stale_root_client::StaleRootClient::new(wire);
-                            client.max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
-                        }
-                        .boxed()
-                    })
-                    .await
+                    self.read(concat!("/quorate.v1.StaleRoot/", $name), request).await
                 }
             )*
         }
@@ -100,17 +91,13 @@ impl StaleRoot {
         }
     }
 
-    async fn read<Q, A>(
-        &self,
-        name: &'static str,
-        message: Q,
-        method: Method<Q, A>,
-    ) -> Result<Stale<A>, Error>
+    async fn read<Q, A>(&self, path: &'static str, message: Q) -> Result<Stale<A>, Error>
     where
-        Q: prost::Message + Clone,
+        Q: prost::Message,
+        A: prost::Message + Default + 'static,
     {
-        let plan = Plan::new(name, self.target, Effect::None, self.client.patience());
-        let answer: Response<A> = self.client.core().call(plan, message, method).await?;
+        let plan = Plan::new(path, self.target, Effect::None, self.client.patience());
+        let answer: Response<A> = self.client.core().call(plan, &message).await?;
         let contact = answer.metadata().get("quorate-leader-contact-ms");
         let leader_contact_ms = contact.and_then(|ms| ms.to_str().ok()?.parse().ok());
         Ok(Stale {

@@ -3,13 +3,12 @@
 //! Promises: reads are linearizable; each change says how things are to be, so it is repeated until the deadline and doing it twice
 //! changes nothing. Left out on purpose: what workers themselves do; that is their sessions' business.
 
-use futures_util::{FutureExt, Stream};
+use futures_util::Stream;
 use quorate_api::v1;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::pages::rows;
-use crate::wire::ANSWER_BYTES_MAX;
 
 /// The `Workers` service: inspects and controls assignments. Reads are linearizable. Changes are idempotent,
 /// so the client retries them until the deadline.
@@ -27,15 +26,7 @@ macro_rules! calls {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client
-                        .read($name, request, |wire, request| {
-                            async move {
-                                let client = v1::workers_client::WorkersClient::new(wire);
-                                client.max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
-                            }
-                            .boxed()
-                        })
-                        .await
+                    self.client.read(concat!("/quorate.v1.Workers/", $name), request).await
                 }
             )*
         }

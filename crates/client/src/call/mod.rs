@@ -11,11 +11,17 @@ mod router;
 mod trail;
 mod verdict;
 
+use std::any::Any;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use prost::bytes::Bytes;
+use prost::{DecodeError, Message};
+use quorate_api::BytesCodec;
 use quorate_types::limits::REQUEST_BYTES_MAX;
 use tokio::time::{Instant, timeout_at};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Response, Status};
 
 pub(crate) use router::{Flown, Router, Target};
@@ -25,14 +31,40 @@ pub(crate) use verdict::{Verdict, words};
 use crate::core::Core;
 use crate::error::Error;
 use crate::topology::Route;
-use crate::wire::Wire;
+use crate::wire::{ANSWER_BYTES_MAX, Wire};
 
 /// How much longer than the caller a replica is told to care. Both clocks would otherwise ring at once, and the
 /// transport's would take the attempt's place in the error.
 const SLACK: Duration = Duration::from_millis(100);
 
-/// A method of a generated client.
-pub(crate) type Method<Q, A> = fn(Wire, Request<Q>) -> BoxFuture<'static, Result<Response<A>, Status>>;
+/// One attempt of a call.
+pub(crate) type Attempt<A> = BoxFuture<'static, Result<Response<A>, Status>>;
+
+/// A response of any message type. Erasing the type lets all unary calls share one compiled retry loop.
+pub(crate) type Decoded = Box<dyn Any + Send>;
+pub(crate) type Decode = fn(Bytes) -> Result<Decoded, DecodeError>;
+
+pub(crate) fn decode<A: Message + Default + 'static>(response: Bytes) -> Result<Decoded, DecodeError> {
+    Ok(Box::new(A::decode(response)?))
+}
+
+/// The response that [`decode`] made for the same type.
+pub(crate) fn downcast<A: 'static>(response: Decoded) -> A {
+    *response
+        .downcast()
+        .expect("the response was decoded as this type")
+}
+
+/// Sends an encoded request to the plan's method.
+pub(crate) fn unary(wire: Wire, plan: &Plan, message: Bytes, decode: Decode) -> Attempt<Decoded> {
+    let (request, path) = (plan.request(message), PathAndQuery::from_static(plan.path));
+    Box::pin(async move {
+        let mut grpc = Grpc::new(wire).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let not_ready = |error| Status::unknown(format!("the connection is not ready: {error}"));
+        grpc.ready().await.map_err(not_ready)?;
+        grpc.unary(request, path, BytesCodec(decode)).await
+    })
+}
 
 /// What an attempt may do to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +80,8 @@ pub(crate) enum Effect {
 /// A call without its arguments.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Plan {
+    /// The gRPC method: `/package.Service/Method`.
+    path: &'static str,
     /// The method's name, for messages.
     pub(crate) name: &'static str,
     pub(crate) target: Target,
@@ -68,9 +102,10 @@ pub(crate) enum Stop {
 }
 
 impl Plan {
-    pub(crate) fn new(name: &'static str, target: Target, effect: Effect, patience: Duration) -> Self {
+    pub(crate) fn new(path: &'static str, target: Target, effect: Effect, patience: Duration) -> Self {
         Self {
-            name,
+            path,
+            name: path.rsplit('/').next().unwrap_or(path),
             target,
             effect,
             begun: Instant::now(),
@@ -87,7 +122,7 @@ impl Plan {
     }
 
     /// Wraps a message with what is left of the caller's patience, so that a replica need not work for nobody.
-    fn request<Q>(&self, message: Q) -> Request<Q> {
+    pub(crate) fn request<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         let left = self.deadline().saturating_duration_since(Instant::now());
         request.set_timeout(left + SLACK);
@@ -108,20 +143,34 @@ pub(crate) fn check_size(message: &impl prost::Message) -> Result<(), Error> {
 }
 
 impl Core {
-    /// Makes a call that needs no number.
-    pub(crate) async fn call<Q, A>(
+    /// Makes a unary call that needs no request id.
+    pub(crate) async fn call<A>(&self, plan: Plan, message: &impl Message) -> Result<Response<A>, Error>
+    where
+        A: Message + Default + 'static,
+    {
+        check_size(message)?;
+        let response = self.call_encoded(plan, message.encode_to_vec().into(), decode::<A>);
+        Ok(response.await?.map(downcast))
+    }
+
+    fn call_encoded(
         &self,
         plan: Plan,
-        message: Q,
-        method: Method<Q, A>,
-    ) -> Result<Response<A>, Error>
-    where
-        Q: prost::Message + Clone,
-    {
-        check_size(&message)?;
+        message: Bytes,
+        decode: Decode,
+    ) -> BoxFuture<'_, Result<Response<Decoded>, Error>> {
+        Box::pin(self.call_with(plan, move |wire| unary(wire, &plan, message.clone(), decode)))
+    }
+
+    /// Makes a call that needs no request id, by attempts of any kind.
+    pub(crate) async fn call_with<A>(
+        &self,
+        plan: Plan,
+        attempt: impl FnMut(Wire) -> Attempt<A>,
+    ) -> Result<Response<A>, Error> {
         let mut trail = plan.trail();
-        let driven = self.drive(&plan, &mut trail, || message.clone(), method);
-        match timeout_at(plan.deadline(), Box::pin(driven)).await {
+        let driven = self.drive(&plan, &mut trail, attempt);
+        match timeout_at(plan.deadline(), driven).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(Stop::Error(error))) => Err(error),
             Ok(Err(Stop::Unnumbered { .. })) => Err(Error::protocol(format!(
@@ -137,12 +186,11 @@ impl Core {
     }
 
     /// One attempt after another, until the deadline. Then it stands still: its caller, who waits no longer than that, drops it.
-    pub(crate) async fn drive<Q, A>(
+    pub(crate) async fn drive<A>(
         &self,
         plan: &Plan,
         trail: &mut Trail,
-        mut message: impl FnMut() -> Q,
-        method: Method<Q, A>,
+        mut attempt: impl FnMut(Wire) -> Attempt<A>,
     ) -> Result<Response<A>, Stop> {
         let mut router = Router::new(&self.topology, plan.target);
         if plan.effect != Effect::Once {
@@ -157,7 +205,7 @@ impl Core {
                 std::future::pending::<()>().await;
             }
             trail.departed();
-            let attempt = method(route.wire.clone(), plan.request(message()));
+            let attempt = attempt(route.wire.clone());
             match router.fly(&route, self.topology.awaiting(attempt)).await {
                 Flown::Landed(Ok(answer)) => return Ok(answer),
                 Flown::Landed(Err(status)) => self.judge(plan, trail, &mut router, &route, &status).await?,

@@ -40,7 +40,9 @@ mod ledger;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use prost::Message;
+use prost::bytes::Bytes;
 use quorate_api::v1;
 use quorate_host::entropy;
 use quorate_types::ClientId;
@@ -49,11 +51,14 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 use tonic::Response;
 
-use crate::call::{Effect, Method, Plan, Stop, Target, Trail, check_size};
+use crate::call::{Decode, Decoded, Effect, Plan, Stop, Target, Trail, check_size, decode, downcast, unary};
 use crate::core::Core;
 use crate::error::Error;
 use crate::numbered::Unary;
 use ledger::Ledger;
+
+/// Encodes a write with this request id.
+type Encode<'a> = &'a (dyn Fn(v1::RequestId) -> Bytes + Sync);
 
 /// New numbers that one write may take: each was answered by "client unknown" at once, and a cluster that goes on
 /// like that is broken.
@@ -179,8 +184,13 @@ impl Core {
             client_id: client.to_bytes().to_vec(),
         };
         let patience = deadline.saturating_duration_since(Instant::now());
-        let plan = Plan::new("Register", Target::Leader, Effect::None, patience);
-        let answer = self.call(plan, request, REGISTER).await?.into_inner();
+        let plan = Plan::new(
+            "/quorate.v1.Clients/Register",
+            Target::Leader,
+            Effect::None,
+            patience,
+        );
+        let answer: v1::RegisterResponse = self.call(plan, &request).await?.into_inner();
         let registered = Arc::new(Registered::new(client, answer.answers_max));
         *lock(&self.once.current) = Some(Arc::clone(&registered));
         tracing::debug!(%client, "registered the client with the cluster");
@@ -188,27 +198,42 @@ impl Core {
     }
 
     /// Makes a numbered write.
-    pub(crate) async fn write<W: Unary>(&self, patience: Duration, write: W) -> Result<W::Answer, Error> {
+    pub(crate) async fn write<W>(&self, patience: Duration, write: W) -> Result<W::Answer, Error>
+    where
+        W: Unary<Answer: Message + Default>,
+    {
         check_size(&write)?;
-        let plan = Plan::new(W::NAME, Target::Leader, Effect::Numbered, patience);
-        let mut trail = plan.trail();
-        let driven = self.write_attempts(&plan, &mut trail, write);
-        match timeout_at(plan.deadline(), Box::pin(driven)).await {
-            Ok(answer) => answer.map(Response::into_inner),
-            Err(_) => Err(self.given_up(&plan, &trail)),
-        }
+        let plan = Plan::new(W::PATH, Target::Leader, Effect::Numbered, patience);
+        let encode = |id| write.clone().numbered(id).encode_to_vec().into();
+        let response = self.write_encoded(plan, &encode, decode::<W::Answer>).await?;
+        Ok(downcast(response.into_inner()))
     }
 
-    async fn write_attempts<W: Unary>(
+    fn write_encoded<'a>(
+        &'a self,
+        plan: Plan,
+        encode: Encode<'a>,
+        decode: Decode,
+    ) -> BoxFuture<'a, Result<Response<Decoded>, Error>> {
+        Box::pin(async move {
+            let mut trail = plan.trail();
+            let attempts = self.write_attempts(&plan, &mut trail, encode, decode);
+            let response = timeout_at(plan.deadline(), attempts).await;
+            response.unwrap_or_else(|_| Err(self.given_up(&plan, &trail)))
+        })
+    }
+
+    async fn write_attempts(
         &self,
         plan: &Plan,
         trail: &mut Trail,
-        write: W,
-    ) -> Result<Response<W::Answer>, Error> {
+        encode: Encode<'_>,
+        decode: Decode,
+    ) -> Result<Response<Decoded>, Error> {
         for _ in 0..NUMBERS_MAX {
             let number = self.number(plan.deadline()).await?;
-            let numbered = || write.clone().numbered(number.request_id());
-            match Box::pin(self.drive(plan, trail, numbered, W::METHOD)).await {
+            let attempt = |wire| unary(wire, plan, encode(number.request_id()), decode);
+            match self.drive(plan, trail, attempt).await {
                 Ok(answer) => return Ok(answer),
                 Err(Stop::Error(error)) => return Err(error),
                 Err(Stop::Unnumbered { client }) => {
@@ -233,15 +258,6 @@ pub(crate) fn never_known(call: &str) -> Error {
          in a row"
     ))
 }
-
-const REGISTER: Method<v1::RegisterRequest, v1::RegisterResponse> = |wire, request| {
-    async move {
-        v1::clients_client::ClientsClient::new(wire)
-            .register(request)
-            .await
-    }
-    .boxed()
-};
 
 #[cfg(test)]
 mod tests {

@@ -11,7 +11,7 @@ mod life;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt, Stream};
+use futures_util::Stream;
 use quorate_api::v1;
 use quorate_host::entropy;
 use quorate_types::Epoch;
@@ -23,7 +23,6 @@ use crate::call::{Router, Target};
 use crate::client::Client;
 use crate::error::{Error, Outcome};
 use crate::pages::rows;
-use crate::wire::ANSWER_BYTES_MAX;
 use crate::worker::Desk;
 use attach::{Attached, Attempt, attach};
 use keeper::{Close, Keeper, millis};
@@ -262,17 +261,9 @@ impl Sessions {
     /// # Errors
     /// See [`Error`].
     pub async fn list(&self, request: v1::ListSessionsRequest) -> Result<v1::ListSessionsResponse, Error> {
-        let method = |wire, request| {
-            async move {
-                let client = v1::sessions_client::SessionsClient::new(wire);
-                client
-                    .max_decoding_message_size(ANSWER_BYTES_MAX)
-                    .list_sessions(request)
-                    .await
-            }
-            .boxed()
-        };
-        self.client.read("ListSessions", request, method).await
+        self.client
+            .read("/quorate.v1.Sessions/ListSessions", request)
+            .await
     }
 
     /// Streams all live sessions of one kind, or of all kinds. Each page is linearizable; the listing as a

@@ -1,18 +1,13 @@
-//! One file for each service. A handler checks, converts, calls and maps; what takes more than that has a module of its own.
+//! One file for each service, except those of [`unary`]. A handler checks, converts, calls and maps; what takes more than that has a module of its own.
 
-mod clients;
 mod cluster;
-mod data;
 mod health;
 mod ids;
-mod index;
 mod members;
-mod query;
-mod root;
 mod sessions;
 mod snapshots;
-mod stale_root;
 mod timestamps;
+mod unary;
 mod watch;
 mod workers;
 mod writes;
@@ -74,26 +69,16 @@ impl Services {
             .expect("the compiled protos are whole");
         let mut routes = Routes::builder();
         routes
-            .add_service(with_limit!(clients_server::ClientsServer(clients::Clients(
-                led.clone()
-            ))))
             .add_service(with_limit!(cluster_server::ClusterServer(cluster::Cluster {
                 led: led.clone(),
                 ending: ending.clone(),
                 listeners: Arc::default(),
                 settled: self.settled.clone(),
             })))
-            .add_service(with_limit!(data_server::DataServer(data::Data(led.clone()))))
             .add_service(with_limit!(ids_server::IdsServer(ids::Ids(led.clone()))))
-            .add_service(with_limit!(index_server::IndexServer(index::Index(led.clone()))))
             .add_service(with_limit!(members_server::MembersServer(members::Members(
                 led.clone()
             ))))
-            .add_service(with_limit!(query_server::QueryServer(query::Query(led.clone()))))
-            .add_service(with_limit!(root_server::RootServer(root::Root(led.clone()))))
-            .add_service(with_limit!(stale_root_server::StaleRootServer(
-                stale_root::StaleRoot(led.clone())
-            )))
             .add_service(with_limit!(sessions_server::SessionsServer(sessions)))
             .add_service(with_limit!(snapshots_server::SnapshotsServer(
                 snapshots::Snapshots::new(led.clone(), ending.clone())
@@ -119,7 +104,7 @@ impl Services {
             .add_service(health::service(led.replica().clone(), ending.clone()))
             .add_service(reflection);
         // What tonic answers by itself is explained in the words of the package that was called.
-        let ours = routes.routes().into_axum_router();
+        let ours = unary::routes(routes.routes().into_axum_router(), led);
         let ours = ours.layer(MapResponseLayer::new(status::explained::<Body>));
         Routes::from(ours.merge(beside.into_axum_router().reset_fallback())).prepare()
     }
