@@ -1,13 +1,26 @@
-//! A run as a table for people.
+//! Formats the report of a failover benchmark.
 
 use std::fmt::Write;
+
+use comfy_table::{CellAlignment, Table, presets};
 
 use crate::pauses::PAUSE_MS;
 use crate::percentile::Percentiles;
 use crate::report::{Outcome, RESTART, Report, Setting};
 
 const HEAD: [&str; 12] = [
-    "system", "fault", "rounds", "p50", "p90", "p99", "max", "failed", "lost", "doubled", "writes", "late",
+    "system",
+    "fault",
+    "rounds",
+    "p50",
+    "p90",
+    "p99",
+    "max",
+    "failed",
+    "lost",
+    "duplicated",
+    "writes",
+    "late",
 ];
 
 impl Report {
@@ -22,7 +35,7 @@ impl Report {
         self.phases(&mut text);
         let ratios = self.ratios();
         if !ratios.is_empty() {
-            let _ = writeln!(text, "\nmedian gap, times quorate's");
+            let _ = writeln!(text, "\nmedian gap relative to quorate");
             let rows = ratios
                 .into_iter()
                 .map(|(system, fault, ratio)| vec![system, fault, format!("{ratio:.1}x")]);
@@ -36,7 +49,7 @@ impl Report {
         text
     }
 
-    /// The rounds in which the machine itself did not stand still, where there were others.
+    /// The results without the rounds in which the machine stalled, if there were any.
     fn calm(&self, text: &mut String) {
         let paused = |result: &&Outcome| result.calm_rounds < result.rounds;
         let rows: Vec<Vec<String>> = self.results.iter().filter(paused).map(calm_row).collect();
@@ -45,7 +58,7 @@ impl Report {
         }
         let _ = writeln!(
             text,
-            "\nwithout the rounds in which the machine itself stood still for {PAUSE_MS} ms"
+            "\nexcluding rounds in which the machine stalled for {PAUSE_MS} ms"
         );
         text.push_str(&aligned(
             &HEAD[..7].iter().map(|&head| head.to_owned()).collect::<Vec<_>>(),
@@ -72,7 +85,7 @@ impl Report {
         }
     }
 
-    /// What should not have happened, and what weakens the figures.
+    /// Failures, and caveats about the figures.
     fn remarks(&self, text: &mut String) {
         let mut remark = |line: String| {
             let _ = writeln!(text, "\n{line}");
@@ -84,20 +97,20 @@ impl Report {
             }
             if result.unrecovered > 0 {
                 remark(format!(
-                    "{system} {fault}: after {} faults nobody answered any more",
+                    "{system} {fault}: the cluster did not recover from {} faults",
                     result.unrecovered
                 ));
             }
             if result.unrest > 0 {
                 remark(format!(
-                    "{system} {fault}: {} rounds cost more than one term",
+                    "{system} {fault}: {} rounds took more than one election",
                     result.unrest
                 ));
             }
             if result.late_sends > 0 {
                 let (late, writes, latest) = (result.late_sends, result.writes, result.latest_send_ms);
                 remark(format!(
-                    "{system} {fault}: {late} of {writes} writes left more than 1 ms late, the latest {latest:.1} ms"
+                    "{system} {fault}: {late} of {writes} writes were sent more than 1 ms late, by at most {latest:.1} ms"
                 ));
             }
         }
@@ -107,10 +120,12 @@ impl Report {
             .as_deref()
             .is_some_and(crate::surroundings::is_memory)
         {
-            remark("the data lies in memory, where fsync costs nothing; take --dir on a disk".to_owned());
+            remark(
+                "the data directory is in memory, where fsync costs nothing; use --dir on a disk".to_owned(),
+            );
         }
         if let Some(why) = &self.aborted {
-            remark(format!("the run ended before its time: {why}"));
+            remark(format!("the run ended early: {why}"));
         }
     }
 }
@@ -156,7 +171,7 @@ fn four(of: Option<&Percentiles>) -> [String; 4] {
 
 fn setting(setting: &Setting) -> String {
     let known = |load: Option<f64>| load.map_or_else(|| "?".to_owned(), |load| format!("{load:.2}"));
-    let mut text = format!(
+    format!(
         "{} members, profile {}, {} objects, {} MB of ballast; {} cores, load {} before and {} after, data on {}; commit {}",
         setting.replicas,
         setting.profile.as_deref().unwrap_or("default"),
@@ -167,41 +182,22 @@ fn setting(setting: &Setting) -> String {
         known(setting.load_after),
         setting.file_system.as_deref().unwrap_or("?"),
         setting.commit,
-    );
-    text.shrink_to_fit();
-    text
+    )
 }
 
-/// Columns as wide as their widest cell; the first two to the left, figures to the right.
+/// Renders a borderless table. Columns with text are aligned left, columns of numbers right.
 #[must_use]
 pub fn aligned(head: &[String], rows: &[Vec<String>]) -> String {
-    let mut text = String::new();
-    let all = || std::iter::once(head).chain(rows.iter().map(Vec::as_slice));
-    let width = |column: usize| {
-        all()
-            .filter_map(|row| row.get(column))
-            .map(String::len)
-            .max()
-            .unwrap_or(0)
-    };
-    let is_text = |column: usize| {
-        rows.iter()
-            .filter_map(|row| row.get(column))
-            .any(|cell| cell.starts_with(|first: char| first.is_alphabetic()))
-    };
-    for row in all() {
-        let cells = row.iter().enumerate().map(|(column, cell)| {
-            let width = width(column);
-            if is_text(column) {
-                format!("{cell:<width$}")
-            } else {
-                format!("{cell:>width$}")
-            }
-        });
-        let line = cells.collect::<Vec<String>>().join("  ");
-        let _ = writeln!(text, "{}", line.trim_end());
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(head).add_rows(rows);
+    for column in table.column_iter_mut() {
+        let mut cells = rows.iter().filter_map(|row| row.get(column.index));
+        if !cells.any(|cell| cell.starts_with(char::is_alphabetic)) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+        column.set_padding((0, 2));
     }
-    text
+    table.trim_fmt() + "\n"
 }
 
 #[cfg(test)]
@@ -234,12 +230,12 @@ mod tests {
         };
         let want = "\
 gap in ms, as the client saw it
-system      fault    rounds    p50    p90    p99    max  failed  lost  doubled  writes  late
-quorate     kill          3    9.0   40.0   40.0   40.0       0     0        0    3000     0
-etcd-10-50  kill          1   90.0   90.0   90.0   90.0       0     0        0    1000     0
-quorate     restart       1  700.0  700.0  700.0  700.0       -     -        -       -     -
+system      fault    rounds    p50    p90    p99    max  failed  lost  duplicated  writes  late
+quorate     kill          3    9.0   40.0   40.0   40.0       0     0           0    3000     0
+etcd-10-50  kill          1   90.0   90.0   90.0   90.0       0     0           0    1000     0
+quorate     restart       1  700.0  700.0  700.0  700.0       -     -           -       -     -
 
-without the rounds in which the machine itself stood still for 10 ms
+excluding rounds in which the machine stalled for 10 ms
 system   fault  rounds  p50  p90  p99  max
 quorate  kill        2  8.0  9.0  9.0  9.0
 
@@ -248,13 +244,13 @@ step      p50   p90   p99   max
 detected  1.8   8.0   8.0   8.0
 client    9.0  40.0  40.0  40.0
 
-median gap, times quorate's
+median gap relative to quorate
 system      fault  ratio
 etcd-10-50  kill   10.0x
 
-the data lies in memory, where fsync costs nothing; take --dir on a disk
+the data directory is in memory, where fsync costs nothing; use --dir on a disk
 
-the run ended before its time: the disk is full
+the run ended early: the disk is full
 
 3 members, profile default, 1000 objects, 0 MB of ballast; 2 cores, load 0.50 before and ? after, data on tmpfs; commit abc
 ";

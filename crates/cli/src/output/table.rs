@@ -1,37 +1,40 @@
-//! Columns for people.
-//!
-//! Promises: cells cannot break out of their row (see [`super::text`]); no blanks at the end of a line. Left out on
-//! purpose: fitting into a terminal; a command that promises a width chooses its columns so.
+//! Borderless tables. Cells are escaped (see [`super::text`]), so a row is always one line.
 
-use super::text::plain;
+use comfy_table::{CellAlignment, ColumnConstraint, Width, presets};
 
-/// Blanks between two columns.
-const GAP: &str = "  ";
+use super::text::{cut, plain};
 
-/// The head of a column, and where its cells stand.
+/// Spaces between two columns.
+const GAP: u16 = 2;
+/// Longer cells are cut, because the renderer counts widths in 16 bits.
+const CELL_CHARS_MAX: usize = 16_000;
+
+/// A column's heading and alignment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Column {
     title: &'static str,
-    right: bool,
+    alignment: CellAlignment,
 }
 
-/// A column of words.
+/// A column of text.
 pub(crate) const fn left(title: &'static str) -> Column {
-    Column { title, right: false }
+    let alignment = CellAlignment::Left;
+    Column { title, alignment }
 }
 
 /// A column of numbers.
 pub(crate) const fn right(title: &'static str) -> Column {
-    Column { title, right: true }
+    let alignment = CellAlignment::Right;
+    Column { title, alignment }
 }
 
-/// Rows under heads.
+/// A table that can be printed in chunks.
 #[derive(Debug)]
 pub(crate) struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<String>>,
-    /// Known from the first rows that were taken; later ones keep to them.
-    widths: Option<Vec<usize>>,
+    /// Column widths of the first chunk, which are the minimum for later ones. `None` until it is taken.
+    widths: Option<Vec<u16>>,
 }
 
 impl Table {
@@ -43,70 +46,48 @@ impl Table {
         }
     }
 
-    /// Adds a row. Cells that are missing are empty.
+    /// Adds a row. Missing cells are empty.
     pub(crate) fn row(&mut self, cells: Vec<String>) {
-        self.rows.push(cells.iter().map(|cell| plain(cell)).collect());
+        let escaped = cells.iter().map(|cell| cut(&plain(cell), CELL_CHARS_MAX));
+        self.rows.push(escaped.collect());
     }
 
-    /// Rows that were added and not taken.
+    /// The number of rows added since the last [`Self::take`].
     pub(crate) fn rows(&self) -> usize {
         self.rows.len()
     }
 
-    /// The rows as lines, under their heads when they are the first that are taken.
+    /// Renders and removes the rows. The first chunk starts with the headings.
     pub(crate) fn take(&mut self) -> String {
-        let rows = std::mem::take(&mut self.rows);
-        let heads: Vec<String> = self
-            .columns
-            .iter()
-            .map(|column| column.title.to_owned())
-            .collect();
-        let first = self.widths.is_none();
-        let widths = self.widths.get_or_insert_with(|| {
-            let width = |index: usize| {
-                let cells = rows.iter().chain([&heads]).filter_map(|row| row.get(index));
-                cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
-            };
-            (0..heads.len()).map(width).collect()
-        });
-        let mut lines = String::new();
-        for row in first.then_some(&heads).into_iter().chain(&rows) {
-            let mut line = String::new();
-            for ((column, width), cell) in self.columns.iter().zip(widths.iter()).zip(row) {
-                let blanks = " ".repeat(width.saturating_sub(cell.chars().count()));
-                if !line.is_empty() {
-                    line.push_str(GAP);
-                }
-                let (before, after) = if column.right {
-                    (blanks.as_str(), "")
-                } else {
-                    ("", blanks.as_str())
-                };
-                line.push_str(before);
-                line.push_str(cell);
-                line.push_str(after);
-            }
-            lines.push_str(line.trim_end());
-            lines.push('\n');
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING);
+        if self.widths.is_none() {
+            table.set_header(self.columns.iter().map(|column| column.title));
         }
-        lines
+        table.add_rows(std::mem::take(&mut self.rows));
+        let widths = self
+            .widths
+            .get_or_insert_with(|| table.column_max_content_widths());
+        for ((rendered, column), width) in table.column_iter_mut().zip(&self.columns).zip(widths) {
+            rendered.set_padding((0, GAP));
+            rendered.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(*width + GAP)));
+            rendered.set_cell_alignment(column.alignment);
+        }
+        table
+            .lines()
+            .map(|line| format!("{}\n", line.trim_end()))
+            .collect()
     }
 }
 
-/// Names and values, one pair a line, the values in one column.
+/// One name and value per line, with the values aligned.
 pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
-    let width = pairs
+    let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + usize::from(GAP);
+    let line = |(name, value): &(&str, String)| format!("{name:<width$}{}", plain(value));
+    pairs
         .iter()
-        .map(|(name, _)| name.chars().count())
-        .max()
-        .unwrap_or(0);
-    let mut lines = String::new();
-    for (name, value) in pairs {
-        let line = format!("{name:<width$}{GAP}{}", plain(value));
-        lines.push_str(line.trim_end());
-        lines.push('\n');
-    }
-    lines
+        .map(|pair| format!("{}\n", line(pair).trim_end()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -129,21 +110,22 @@ mod tests {
              b       1234  two\\nlines \\u{1b}[2J\n"
         );
         table.row(cells(&["a longer one", "1", "x"]));
-        table.row(cells(&["c"]));
+        table.row(cells(&["本"]));
+        table.row(cells(&["本本", "2"]));
         assert_eq!(
             table.take(),
-            "a longer one     1  x\nc\n",
-            "later rows keep the widths"
+            "a longer one     1  x\n本\n本本             2\n",
+            "later chunks keep at least the widths of the first"
         );
     }
 
     #[test]
-    fn an_empty_table_has_heads() {
+    fn an_empty_table_has_headings() {
         assert_eq!(Table::new(&[left("NAME"), right("ID")]).take(), "NAME  ID\n");
     }
 
     #[test]
-    fn pairs_stand_in_a_column() {
+    fn pairs_are_aligned() {
         let shown = pairs(&[
             ("id", "7".to_owned()),
             ("description", "a\rb".to_owned()),

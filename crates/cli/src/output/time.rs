@@ -1,8 +1,8 @@
-//! Moments and durations for people.
-//!
-//! Promises: any number gives a short text. Left out on purpose: time zones; every moment is shown in UTC.
+//! Formats dates, always in UTC, and durations.
 
-/// Last millisecond of the year 9999; later ones are no dates that a server means.
+use prost_types::Timestamp;
+
+/// The last millisecond of the year 9999. Later values are shown as numbers.
 const LAST_MS: u64 = 253_402_300_799_999;
 
 /// A Unix time, as `2026-11-21 07:03:42Z`.
@@ -10,29 +10,8 @@ pub(crate) fn utc(unix_ms: u64) -> String {
     if unix_ms > LAST_MS {
         return format!("{unix_ms} ms");
     }
-    let seconds = unix_ms / 1000;
-    let (year, month, day) = civil(seconds / 86_400);
-    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z")
-}
-
-/// The date that many days after 1970-01-01. Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms":
-/// years are counted from March, so that the leap day is the last of its year.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let era = days / 146_097;
-    let day_of_era = days % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 {
-        march_month + 3
-    } else {
-        march_month - 9
-    };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    (year, month, day)
+    let seconds = (unix_ms / 1000).cast_signed();
+    Timestamp { seconds, nanos: 0 }.to_string().replace('T', " ")
 }
 
 /// A duration in microseconds, in the unit that suits it.
@@ -63,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments() {
+    fn dates() {
         let cases = [
             (0, "1970-01-01 00:00:00Z"),
             (951_782_399_999, "2000-02-28 23:59:59Z"),

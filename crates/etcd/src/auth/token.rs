@@ -39,12 +39,12 @@ pub(super) fn give(secret: &KvSecret, by: &KvCaller, now_ms: u64) -> String {
     token.extend_from_slice(by.user.as_bytes());
     let mac = hmac::sign(&key(secret), &token);
     token.extend_from_slice(mac.as_ref());
-    hex(&token)
+    base16ct::lower::encode_string(&token)
 }
 
 /// What a token says; `None` when it is none of this secret.
 pub(super) fn read(secret: &KvSecret, token: &str) -> Option<Token> {
-    let token = unhex(token)?;
+    let token = base16ct::lower::decode_vec(token).ok()?;
     let (said, mac) = token.split_at_checked(token.len().checked_sub(MAC_BYTES)?)?;
     hmac::verify(&key(secret), said, mac).ok()?;
     let (head, user) = said.split_at_checked(HEAD_BYTES)?;
@@ -62,31 +62,6 @@ pub(super) fn read(secret: &KvSecret, token: &str) -> Option<Token> {
         given_ms: number(given_ms)?,
         id: u128::from_be_bytes(mac.get(..16)?.try_into().ok()?),
     })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digit = |half: u8| char::from(DIGITS[usize::from(half)]);
-    bytes
-        .iter()
-        .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)])
-        .collect()
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let half = |digit: u8| match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        _ => None,
-    };
-    let (pairs, rest) = text.as_bytes().as_chunks::<2>();
-    if !rest.is_empty() {
-        return None;
-    }
-    pairs
-        .iter()
-        .map(|[high, low]| Some((half(*high)? << 4) | half(*low)?))
-        .collect()
 }
 
 #[cfg(test)]

@@ -80,12 +80,15 @@ fn group(page: &mut Page, status: &Status) {
         page.row("Term", &status.leadership.term.to_string());
         if let Some(change) = &status.last_change {
             let text = format!(
-                "to {} in term {}, by {}, took {}, at {} ms since 1970",
+                "to {} in term {}, by {}, took {}, at {}",
                 named(status, change.node),
                 change.term,
                 change.reason.name(),
                 time(change.took),
-                change.at_unix_ms
+                prost_types::Timestamp {
+                    seconds: (change.at_unix_ms / 1000).cast_signed(),
+                    nanos: 0
+                }
             );
             page.row("Last change of leader", &text);
         }
