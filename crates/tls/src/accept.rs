@@ -128,10 +128,10 @@ impl Accepted {
 impl Told {
     fn tell(&self, from: Option<SocketAddr>, error: &io::Error) {
         let due = why(error).filter(|why| self.is_due(from.map(|from| from.ip()), why));
-        let from = from.map_or_else(|| "somewhere".to_owned(), |from| from.to_string());
+        let from = from.map_or_else(|| "unknown".to_owned(), |from| from.to_string());
         match due {
-            Some(why) => tracing::warn!(from, why, "a connection is refused by TLS"),
-            None => tracing::debug!(from, %error, "a connection ended in its TLS handshake"),
+            Some(why) => tracing::warn!(from, why, "rejected an incoming TLS connection"),
+            None => tracing::debug!(from, %error, "an incoming connection closed during the TLS handshake"),
         }
     }
 
@@ -155,10 +155,12 @@ fn why(error: &io::Error) -> Option<String> {
     };
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref())?;
     Some(match inner {
-        Invalid(InvalidMessage::InvalidContentType) => "it does not speak TLS; turn TLS on there".to_owned(),
-        NoCertificatesPresented => "it shows no certificate, and one is required".to_owned(),
-        InvalidCertificate(why) => format!("its certificate is not accepted: {why}"),
-        AlertReceived(alert) => format!("it does not accept this replica's certificate: {alert:?}"),
+        Invalid(InvalidMessage::InvalidContentType) => {
+            "the client does not use TLS; enable it there".to_owned()
+        }
+        NoCertificatesPresented => "the client sent no certificate, and one is required".to_owned(),
+        InvalidCertificate(why) => format!("the client's certificate is invalid: {why}"),
+        AlertReceived(alert) => format!("the client rejected this replica's certificate: {alert:?}"),
         other => other.to_string(),
     })
 }

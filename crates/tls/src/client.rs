@@ -23,7 +23,7 @@ pub struct ClientFiles {
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// See the module. Its clones are one.
+/// A client's TLS configuration, reloaded when its files change. Clones share it.
 #[derive(Clone)]
 pub struct ClientTls(Arc<Kept<Config>>);
 
@@ -42,7 +42,7 @@ impl ClientTls {
     /// Reads the files.
     ///
     /// # Errors
-    /// [`TlsError`] says what to mend.
+    /// [`TlsError`] says what to fix.
     pub fn load(files: &ClientFiles) -> Result<Self, TlsError> {
         let mut paths = vec![(File::Ca, files.ca.clone())];
         if let Some((cert, key)) = files.identity.clone() {

@@ -63,7 +63,7 @@ impl Dialling {
         };
         let why = error.to_string();
         if told.get(address) != Some(&why) {
-            tracing::warn!(address, why, "no TLS connection to a replica");
+            tracing::warn!(address, why, "cannot open a TLS connection to a replica");
             told.insert(address.to_owned(), why);
         }
     }

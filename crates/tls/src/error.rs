@@ -1,4 +1,4 @@
-//! What is wrong with the files: one line each, which names the file and says what to do.
+//! Errors in TLS files. Each is one line that names the file and the fix.
 
 use std::error::Error;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 /// A file of a TLS configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum File {
-    /// The certificate that is shown, with the intermediate ones below it.
+    /// The certificate, followed by any intermediate certificates.
     Certificate,
     /// Its private key.
     Key,
@@ -19,7 +19,7 @@ pub enum File {
 }
 
 impl File {
-    /// The setting that names it, in words that a flag, a key and a variable share.
+    /// The name of the flag that sets this file, without its leading dashes.
     #[must_use]
     pub fn setting(self) -> &'static str {
         match self {
@@ -37,60 +37,60 @@ impl fmt::Display for File {
             Self::Certificate => "certificate",
             Self::Key => "private key",
             Self::Ca => "CA",
-            Self::ClientCa => "clients' CA",
+            Self::ClientCa => "client CA",
         })
     }
 }
 
-/// See the module.
+/// Why a TLS file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The file is not there or may not be read.
     #[error("the TLS {file} {} cannot be read; check the path and its permissions", path.display())]
     Unreadable {
-        /// Which.
+        /// The role of the file.
         file: File,
-        /// Where.
+        /// Its path.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         cause: io::Error,
     },
-    /// It is too large to be one.
-    #[error("the TLS {file} {} has more than {bytes_max} bytes; name a PEM file", path.display())]
+    /// The file is too large.
+    #[error("the TLS {file} {} has more than {bytes_max} bytes; use a PEM file", path.display())]
     TooLarge {
-        /// Which.
+        /// The role of the file.
         file: File,
-        /// Where.
+        /// Its path.
         path: PathBuf,
-        /// The bound.
+        /// The limit.
         bytes_max: u64,
     },
-    /// It holds nothing of the kind.
-    #[error("the TLS {file} {} {why}; name a PEM file with {wanted}", path.display())]
+    /// The file has the wrong format or content.
+    #[error("the TLS {file} {} {why}; use a PEM file with {wanted}", path.display())]
     NotPem {
-        /// Which.
+        /// The role of the file.
         file: File,
-        /// Where.
+        /// Its path.
         path: PathBuf,
         /// What is wrong.
         why: &'static str,
         /// What should be in it.
         wanted: &'static str,
     },
-    /// What is in it cannot be used.
+    /// The content of the file cannot be used.
     #[error("the TLS {file} {} cannot be used", path.display())]
     Unusable {
-        /// Which.
+        /// The role of the file.
         file: File,
-        /// Where.
+        /// Its path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         cause: Box<rustls::Error>,
     },
     /// Certificate and key do not belong together.
-    #[error("the TLS private key {} is not that of the certificate {}; give the two that belong together",
+    #[error("the TLS private key {} does not match the certificate {}; use the key that it was issued for",
         key.display(), cert.display())]
     KeyMismatch {
         /// The certificate.
@@ -98,33 +98,33 @@ pub enum TlsError {
         /// The key.
         key: PathBuf,
     },
-    /// Its time is over or has not come.
-    #[error("the TLS certificate {} ({subject}) {validity}; renew it, or set the clock", cert.display())]
+    /// The certificate has expired or is not valid yet.
+    #[error("the TLS certificate {} ({subject}) {validity}; renew it, or correct the system clock", cert.display())]
     OutOfTime {
         /// The certificate.
         cert: PathBuf,
-        /// Whose it is.
+        /// Its subject name.
         subject: String,
         /// "expired at", "is not valid before".
         validity: String,
     },
-    /// The other replicas would refuse it.
-    #[error("the TLS certificate {} ({subject}) would be refused {by}", cert.display())]
+    /// The other replicas would reject the certificate.
+    #[error("the TLS certificate {} ({subject}) would be rejected {by}", cert.display())]
     Refused {
         /// The certificate.
         cert: PathBuf,
-        /// Whose it is.
+        /// Its subject name.
         subject: String,
         /// By whom, and what to do.
         by: String,
-        /// Why.
+        /// The underlying error.
         #[source]
         cause: Box<rustls::Error>,
     },
 }
 
 impl TlsError {
-    /// The file that is to be mended.
+    /// The file to fix.
     #[must_use]
     pub fn file(&self) -> File {
         match self {

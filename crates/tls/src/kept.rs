@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use rustls::pki_types::UnixTime;
 use tokio::time::sleep;
 
-use crate::certificate::Facts;
+use crate::certificate::{Facts, unix_s};
 use crate::error::{File, TlsError};
 use crate::pem::Content;
 
@@ -31,7 +31,7 @@ pub(crate) trait Material: Send + Sync + 'static {
     fn certificate(&self) -> Option<&Facts>;
 }
 
-/// See the module.
+/// TLS configuration that is rebuilt when its files change.
 pub(crate) struct Kept<M> {
     files: Vec<(File, PathBuf)>,
     build: Build<M>,
@@ -134,7 +134,7 @@ impl<M: Material> Kept<M> {
         let current = self.current();
         let facts = current.certificate()?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let days = (facts.not_after.unix_s - now).div_euclid(DAY_S);
+        let days = (unix_s(facts.not_after) - now).div_euclid(DAY_S);
         let is_news = days <= WARN_DAYS && seen.days_told.replace(days) != Some(days);
         is_news.then(|| Word::Ends(facts.clone(), days))
     }
@@ -154,21 +154,21 @@ fn tell(word: Word) {
             serial,
             not_after,
             ..
-        })) => tracing::info!(%subject, %serial, %not_after, "TLS: this certificate is in use"),
-        Word::Using(None) => tracing::debug!("TLS: a CA is in use, and no certificate of our own"),
+        })) => tracing::info!(subject, serial, %not_after, "loaded the TLS certificate"),
+        Word::Using(None) => tracing::debug!("loaded the TLS CA; no certificate is configured"),
         Word::Broken(why) => {
             tracing::warn!(
                 why,
-                "TLS: the files have changed and cannot be used; what was read before stays in use"
+                "the changed TLS files are invalid; the previous ones stay in use"
             );
         }
         Word::Ends(facts, days) if days < 0 => tracing::error!(
-            subject = %facts.subject, serial = %facts.serial, not_after = %facts.not_after,
-            "TLS: the certificate has expired; new connections fail until its files hold a new one"
+            subject = facts.subject, serial = facts.serial, not_after = %facts.not_after,
+            "the TLS certificate has expired; new connections fail until its files are replaced"
         ),
         Word::Ends(facts, days) => tracing::warn!(
-            subject = %facts.subject, serial = %facts.serial, not_after = %facts.not_after, days,
-            "TLS: the certificate expires soon; put a new one into its files, which are read again by themselves"
+            subject = facts.subject, serial = facts.serial, not_after = %facts.not_after, days,
+            "the TLS certificate expires soon; replace its files, which are reloaded automatically"
         ),
     }
 }
@@ -260,7 +260,7 @@ mod tests {
         let authority = Authority::new("house");
         let directory = tempfile::tempdir().expect("a directory");
         let kept = keep(&authority.write(directory.path(), &named("a")));
-        let end = kept.current().0.not_after.unix_s;
+        let end = unix_s(kept.current().0.not_after);
         let days = |before_end_s: i64| match &kept.look(at(end - before_end_s))[..] {
             [] => None,
             [Word::Ends(facts, days)] if facts.subject == "a" => Some(*days),

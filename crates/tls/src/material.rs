@@ -1,7 +1,4 @@
-//! From the content of the files to what rustls works with.
-//!
-//! Promises: certificate and key belong together and are of this time; the other side's certificate is always verified.
-//! Left out on purpose: who has to show one; see [`crate::replica`] and [`crate::client`].
+//! Builds rustls configurations from the content of the files.
 
 use std::sync::Arc;
 
@@ -14,7 +11,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
-use crate::certificate::Facts;
+use crate::certificate::{Facts, unix_s};
 use crate::error::TlsError;
 use crate::pem::Content;
 
@@ -33,24 +30,42 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Reads certificate and key, and checks that they belong together and are of this time.
+/// Reads a certificate and its key, and checks that they match and are valid now.
 pub(crate) fn own(cert: &Content, key: &Content, now: UnixTime) -> Result<Own, TlsError> {
-    let (chain, secret) = (cert.certificates()?, key.key()?);
-    let facts = chain.first().and_then(|first| Facts::read(first));
+    let mut chain = cert.certificates()?;
+    let signer = provider().key_provider.load_private_key(key.key()?);
+    let signer = signer.map_err(|_| {
+        key.not_pem("has an unsupported type or size (reissue the certificate with a new key)")
+    })?;
+    // TLS sends the key's own certificate first, but some tools write the CA first.
+    let matches = |one: &CertificateDer<'static>| {
+        CertifiedKey::new(vec![one.clone()], Arc::clone(&signer))
+            .keys_match()
+            .is_ok()
+    };
+    let leaf = chain.iter().position(matches).unwrap_or(0);
+    chain[..=leaf].reverse();
+    let facts = Facts::read(&chain[0]);
     let facts = facts.ok_or_else(|| cert.unusable(rustls::CertificateError::BadEncoding.into()))?;
+    if facts.is_v1 {
+        return Err(cert.not_pem(
+            "is X.509 version 1 (reissue it with a subjectAltName: openssl x509 -req -extfile FILE)",
+        ));
+    }
     let out_of_time = |validity| TlsError::OutOfTime {
         cert: cert.path.clone(),
         subject: facts.subject.clone(),
         validity,
     };
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    if now > facts.not_after.unix_s {
+    if now > unix_s(facts.not_after) {
         return Err(out_of_time(format!("expired at {}", facts.not_after)));
     }
-    if now < facts.not_before.unix_s {
+    if now < unix_s(facts.not_before) {
         return Err(out_of_time(format!("is not valid before {}", facts.not_before)));
     }
-    let pair = CertifiedKey::from_der(chain, secret, &provider()).map_err(|error| match error {
+    let pair = CertifiedKey::new(chain, signer);
+    pair.keys_match().map_err(|error| match error {
         rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => TlsError::KeyMismatch {
             cert: cert.path.clone(),
             key: key.path.clone(),

@@ -1,16 +1,19 @@
-//! Reading the files: bounded, and nothing of their content in a message, because one of them is a secret.
+//! Reads PEM files. Messages never quote their content, because it may be a private key.
 
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use rustls::pki_types::pem::PemObject;
+use der::asn1::AnyRef;
+use der::{Decode, Tag, Tagged};
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::{File, TlsError};
 
-/// A larger file is none of ours; a bundle of every public CA has a quarter of it.
+/// Four times the size of a bundle of every public CA.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
+const DAMAGED: &str = "is damaged or cut off";
 
 /// A file as it was read. It has no `Debug`: it may be a key.
 #[derive(Clone, PartialEq, Eq)]
@@ -50,30 +53,34 @@ impl Content {
         Ok(content(bytes))
     }
 
-    /// All certificates in it, at least one.
+    /// All certificates in the file, at least one.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
+        let text = normalized(&self.bytes);
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
         match found {
-            Ok(found) if found.is_empty() => Err(self.not_pem(self.emptiness("holds no certificate"))),
+            Ok(found) if found.is_empty() => Err(self.wrong_format(&text, "holds no certificate")),
             Ok(found) => Ok(found),
-            Err(_) => Err(self.not_pem("is damaged")),
+            Err(_) => Err(self.not_pem(DAMAGED)),
         }
     }
 
-    /// The private key in it.
+    /// The private key in the file.
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        use rustls::pki_types::pem::Error;
-        match PrivateKeyDer::from_pem_slice(&self.bytes) {
+        let text = normalized(&self.bytes);
+        match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
             Ok(key) => Ok(key),
-            Err(Error::NoItemsFound) if self.mentions(b"-----BEGIN ENCRYPTED PRIVATE KEY-----") => {
-                Err(self.not_pem("is encrypted with a passphrase"))
+            Err(_)
+                if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type:4,ENCRYPTED") =>
+            {
+                Err(self
+                    .not_pem("is encrypted with a passphrase (decrypt it: openssl pkey -in FILE -out NEW)"))
             }
-            Err(Error::NoItemsFound) => Err(self.not_pem(self.emptiness("holds no private key"))),
-            Err(_) => Err(self.not_pem("is damaged")),
+            Err(pem::Error::NoItemsFound) => Err(self.wrong_format(&text, "holds no private key")),
+            Err(_) => Err(self.not_pem(DAMAGED)),
         }
     }
 
-    /// What is in it is no use, and why.
+    /// An error for content that rustls rejects.
     pub(crate) fn unusable(&self, cause: rustls::Error) -> TlsError {
         TlsError::Unusable {
             file: self.file,
@@ -82,28 +89,186 @@ impl Content {
         }
     }
 
-    fn mentions(&self, words: &[u8]) -> bool {
-        self.bytes.windows(words.len()).any(|window| window == words)
+    /// Names the format of a file that lacks the expected PEM section.
+    fn wrong_format(&self, text: &str, otherwise: &'static str) -> TlsError {
+        let is_key = self.file == File::Key;
+        self.not_pem(match self.bytes[..] {
+            _ if text.trim().is_empty() => "is empty",
+            // A sequence that starts with the integer 3, the version of PKCS#12.
+            [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..] => {
+                "is a PKCS#12 archive (convert it: openssl pkcs12 -in FILE -nodes -out NEW)"
+            }
+            _ if AnyRef::from_der(&self.bytes).is_ok_and(|value| value.tag() == Tag::Sequence) => {
+                match is_key {
+                    true => "is in DER format (convert it: openssl pkey -inform der -in FILE -out NEW)",
+                    false => "is in DER format (convert it: openssl x509 -inform der -in FILE -out NEW)",
+                }
+            }
+            // "-----BEGIN" in base64, as in the manifest of a Kubernetes secret.
+            _ if text.starts_with("LS0tLS1CRUdJT") => "is base64-encoded (decode it: base64 -d FILE)",
+            _ if is_key && text.contains("BEGIN OPENSSH PRIVATE KEY") => {
+                "is an OpenSSH key (create a TLS key with openssl genpkey)"
+            }
+            _ if is_key && text.contains("PUBLIC KEY-----") => "holds a public key, not the private key",
+            _ if is_key => otherwise,
+            _ if text.contains("CERTIFICATE REQUEST-----") => "is a signing request (have the CA sign it)",
+            _ if text.contains("BEGIN TRUSTED CERTIFICATE") => {
+                "has OpenSSL trust settings (remove them: openssl x509 -in FILE -out NEW)"
+            }
+            _ if text.contains("BEGIN PKCS7") => {
+                "is a PKCS#7 bundle (convert it: openssl pkcs7 -print_certs -in FILE -out NEW)"
+            }
+            _ => otherwise,
+        })
     }
 
-    fn emptiness(&self, otherwise: &'static str) -> &'static str {
-        if self.bytes.is_empty() {
-            "is empty"
-        } else {
-            otherwise
-        }
-    }
-
-    fn not_pem(&self, why: &'static str) -> TlsError {
+    pub(crate) fn not_pem(&self, why: &'static str) -> TlsError {
         TlsError::NotPem {
             file: self.file,
             path: self.path.clone(),
             why,
             wanted: match self.file {
-                File::Certificate => "the certificate and, below it, the intermediate ones",
-                File::Key => "the certificate's key, not encrypted",
+                File::Certificate => "the certificate and any intermediate certificates",
+                File::Key => "an unencrypted key: RSA of 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519",
                 File::Ca | File::ClientCa => "the certificates of the CA",
             },
+        }
+    }
+}
+
+/// Undoes what editors, YAML, JSON and `cat` do to PEM: byte order marks, UTF-16, indentation, and escaped or lost line breaks.
+fn normalized(bytes: &[u8]) -> String {
+    // PEM is ASCII, so this drops only byte order marks, the zero bytes of UTF-16, and parts of comments.
+    let ascii = bytes.iter().filter(|byte| (1..128).contains(*byte));
+    let text: String = ascii.map(|&byte| char::from(byte)).collect();
+    // A certificate that is commented out must not become trusted.
+    let lines = text
+        .split(['\n', '\r'])
+        .filter(|line| !line.trim_start().starts_with('#'));
+    let text = lines
+        .collect::<Vec<_>>()
+        .join("\n")
+        .replace("\\n", "\n")
+        .replace("\\r", "\n");
+    let mut pem = String::new();
+    for part in text.split("-----") {
+        if part.starts_with("BEGIN ") || part.starts_with("END ") {
+            pem.extend(["\n-----", part, "-----\n"]);
+        } else {
+            pem.extend(part.split_whitespace());
+        }
+    }
+    pem
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_testkit::certificates::{Authority, Wanted};
+
+    use super::*;
+
+    fn content(file: File, bytes: impl Into<Vec<u8>>) -> Content {
+        let (path, bytes) = ("file".into(), bytes.into());
+        Content { file, path, bytes }
+    }
+
+    #[test]
+    fn pem_loads_however_it_was_saved() {
+        let authority = Authority::new("ca");
+        let issued = authority.issue(&Wanted::LOOPBACK);
+        let chain = issued.cert + &authority.pem();
+        let cases: [(&str, fn(&str) -> Vec<u8>); 13] = [
+            ("CRLF", |pem| pem.replace('\n', "\r\n").into()),
+            ("CR", |pem| pem.replace('\n', "\r").into()),
+            ("byte order marks", |pem| {
+                pem.replace("-----BEGIN", "\u{feff}-----BEGIN").into()
+            }),
+            ("UTF-16", |pem| {
+                format!("\u{feff}{pem}")
+                    .encode_utf16()
+                    .flat_map(u16::to_le_bytes)
+                    .collect()
+            }),
+            ("indented", |pem| {
+                format!("    {}", pem.replace('\n', "\n    ")).into()
+            }),
+            ("trailing spaces", |pem| pem.replace('\n', " \t\n").into()),
+            ("no final line break", |pem| pem.trim_end().into()),
+            ("concatenated without a line break", |pem| {
+                pem.replace("-\n-", "--").into()
+            }),
+            ("on one line", |pem| pem.replace('\n', " ").into()),
+            ("a JSON string", |pem| format!("{pem:?}").into()),
+            ("exported from PKCS#12", |pem| {
+                format!("Bag Attributes\n    localKeyID: 01\n{pem}").into()
+            }),
+            ("after EC parameters", |pem| {
+                format!("-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n{pem}")
+                    .into()
+            }),
+            ("after a commented-out copy", |pem| {
+                format!("# {}\n{pem}", pem.replace('\n', "\n# ")).into()
+            }),
+        ];
+        let certificates = content(File::Certificate, chain.as_str()).certificates().unwrap();
+        assert_eq!((certificates.len(), &*certificates[0]), (2, &*issued.der));
+        let key = content(File::Key, issued.key.as_str()).key().unwrap();
+        for (case, save) in cases {
+            let got = content(File::Certificate, save(&chain)).certificates();
+            assert_eq!(got.expect(case), certificates, "{case}");
+            assert_eq!(
+                content(File::Key, save(&issued.key)).key().expect(case),
+                key,
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
+    fn other_formats_are_named() {
+        let der = Authority::new("ca").issue(&Wanted::LOOPBACK).der;
+        let section = |label: &str, body: &str| {
+            format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n").into_bytes()
+        };
+        let legacy = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA";
+        let cases = [
+            (File::Ca, b" \n".to_vec(), "is empty"),
+            (File::Ca, der.clone(), "openssl x509 -inform der"),
+            (File::Key, der, "openssl pkey -inform der"),
+            (File::Key, vec![0x30, 0x82, 0, 3, 2, 1, 3], "is a PKCS#12 archive"),
+            (File::Ca, b"LS0tLS1CRUdJTiBDRVJU".to_vec(), "is base64-encoded"),
+            (
+                File::Certificate,
+                section("CERTIFICATE REQUEST", "AAAA"),
+                "is a signing request",
+            ),
+            (
+                File::Ca,
+                section("TRUSTED CERTIFICATE", "AAAA"),
+                "has OpenSSL trust settings",
+            ),
+            (File::Ca, section("PKCS7", "AAAA"), "is a PKCS#7 bundle"),
+            (File::Ca, section("CERTIFICATE", "A!AA"), "is damaged"),
+            (
+                File::Key,
+                section("ENCRYPTED PRIVATE KEY", "AAAA"),
+                "is encrypted",
+            ),
+            (File::Key, section("RSA PRIVATE KEY", legacy), "is encrypted"),
+            (
+                File::Key,
+                section("OPENSSH PRIVATE KEY", "AAAA"),
+                "is an OpenSSH key",
+            ),
+            (File::Key, section("PUBLIC KEY", "AAAA"), "holds a public key"),
+        ];
+        for (file, bytes, want) in cases {
+            let content = content(file, bytes);
+            let error = match file {
+                File::Key => content.key().expect_err(want),
+                _ => content.certificates().expect_err(want),
+            };
+            assert!(error.line().contains(want), "{want}: {}", error.line());
         }
     }
 }

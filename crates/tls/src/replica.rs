@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_host::{Listener, Network};
-use rustls::ClientConfig;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::UnixTime;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, ServerConfig};
 use rustls::version::{TLS12, TLS13};
+use rustls::{CertificateError, ClientConfig};
 
 use crate::accept::Accepting;
 use crate::certificate::Facts;
@@ -28,18 +28,18 @@ use crate::pem::Content;
 /// Where a replica's files are, in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaFiles {
-    /// The replica's certificate, for servers and for clients, with the intermediate ones below it. It names every host
-    /// under which the replica is listed.
+    /// The replica's certificate, followed by any intermediate certificates. It must allow server and client
+    /// authentication, and name every host under which the replica is listed.
     pub cert: PathBuf,
     /// Its key.
     pub key: PathBuf,
-    /// The CA of all replicas. Whoever has a certificate of it may act as a replica: let it sign nothing else.
+    /// The CA of all replicas. Any holder of a certificate from it can act as a replica, so use it for nothing else.
     pub ca: PathBuf,
-    /// The CA of clients. With it, clients have to show a certificate.
+    /// The CA of clients. If set, clients must present a certificate.
     pub client_ca: Option<PathBuf>,
 }
 
-/// See the module. Its clones are one.
+/// A replica's TLS configuration, reloaded when its files change. Clones share it.
 #[derive(Clone)]
 pub struct ReplicaTls(Arc<Kept<Configs>>);
 
@@ -60,7 +60,7 @@ impl ReplicaTls {
     /// Reads the files of a replica that others dial at `addresses`, each `host:port`, and checks them as they would.
     ///
     /// # Errors
-    /// [`TlsError`] says what to mend.
+    /// [`TlsError`] says what to fix.
     pub fn load<'a>(
         files: &ReplicaFiles,
         addresses: impl IntoIterator<Item = &'a str>,
@@ -150,21 +150,43 @@ fn as_others_see_it(
     let Some((first, below)) = split(own) else {
         return Ok(());
     };
-    let ca = ca.path.display();
-    replicas.verify_client_cert(first, below, now).map_err(|cause| {
-        let by = format!("by the other replicas; let the CA in {ca} sign it, for servers and for clients");
-        refused(by, cause)
-    })?;
+    replicas
+        .verify_client_cert(first, below, now)
+        .map_err(|cause| refused(format!("by the other replicas; {}", fix(&cause, ca)), cause))?;
     for host in hosts {
         let verified = server_name(host)
             .map_err(|error| rustls::Error::General(error.to_string()))
             .and_then(|name| servers.verify_server_cert(first, below, &name, &[], now));
-        verified.map_err(|cause| {
-            let by = format!("by whoever dials this replica as {host:?}; let it name that host");
-            refused(by, cause)
-        })?;
+        verified.map_err(|cause| refused(format!("for the host {host:?}; {}", fix(&cause, ca)), cause))?;
     }
     Ok(())
+}
+
+/// How to reissue a certificate that failed verification.
+fn fix(cause: &rustls::Error, ca: &Content) -> String {
+    use CertificateError as E;
+    let ca = ca.path.display();
+    let rustls::Error::InvalidCertificate(cause) = cause else {
+        return "list the replica under a valid DNS name or IP address".to_owned();
+    };
+    match cause {
+        E::NotValidForName | E::NotValidForNameContext { .. } => {
+            "reissue it with that host in subjectAltName (the common name is ignored)".to_owned()
+        }
+        E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
+            "reissue it with extendedKeyUsage=serverAuth,clientAuth".to_owned()
+        }
+        E::UnsupportedSignatureAlgorithmContext { .. }
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "reissue it with SHA-256 or SHA-384, signed by an RSA, P-256, P-384 or Ed25519 key".to_owned()
+        }
+        E::Expired | E::ExpiredContext { .. } => "renew the intermediate certificate".to_owned(),
+        // rustls has no variant for this error of its verifier.
+        E::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
+            "it is a CA certificate; use it to sign a certificate with basicConstraints=CA:FALSE".to_owned()
+        }
+        _ => format!("have the CA in {ca} sign it, and append any intermediate certificates"),
+    }
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ fn what_is_wrong_with_the_files_is_one_line() {
             "empty",
             |paths| &paths.cert,
             vec![],
-            "certificate CERT is empty; name a PEM file with the certificate",
+            "certificate CERT is empty; use a PEM file with the certificate",
         ),
         (
             "garbage",
@@ -83,7 +83,7 @@ fn what_is_wrong_with_the_files_is_one_line() {
             "of another key",
             |paths| &paths.cert,
             issue(|wanted| wanted),
-            "private key KEY is not that of the certificate CERT",
+            "private key KEY does not match the certificate CERT",
         ),
         (
             "expired",
@@ -107,7 +107,7 @@ fn what_is_wrong_with_the_files_is_one_line() {
             "empty",
             |paths| &paths.key,
             vec![],
-            "private key KEY is empty; name",
+            "private key KEY is empty; use",
         ),
         (
             "garbage",
@@ -131,13 +131,13 @@ fn what_is_wrong_with_the_files_is_one_line() {
             "of another certificate",
             |paths| &paths.key,
             whole.key.clone().into_bytes(),
-            "private key KEY is not that of",
+            "private key KEY does not match",
         ),
         (
             "empty",
             |paths| &paths.ca,
             vec![],
-            "CA CA is empty; name a PEM file with the certificates of the CA",
+            "CA CA is empty; use a PEM file with the certificates of the CA",
         ),
         (
             "garbage",
@@ -155,7 +155,7 @@ fn what_is_wrong_with_the_files_is_one_line() {
             "another",
             |paths| &paths.ca,
             other.into_bytes(),
-            "would be refused by the other replicas; let the CA in CA sign it",
+            "would be rejected by the other replicas; have the CA in CA sign it",
         ),
     ];
     for (case, which, content, want) in cases {
@@ -262,28 +262,28 @@ fn what_the_others_would_refuse_is_found_before() {
                 hosts: &["127.0.0.1"],
                 ..Wanted::LOOPBACK
             },
-            "by whoever dials this replica as \"localhost.\"; let it name",
+            "for the host \"localhost.\"; reissue it with that host in subjectAltName",
         ),
         (
             Wanted {
                 hosts: &["localhost"],
                 ..Wanted::LOOPBACK
             },
-            "by whoever dials this replica as \"127.0.0.1\"; let it name",
+            "for the host \"127.0.0.1\"; reissue it with that host in subjectAltName",
         ),
         (
             Wanted {
                 client: false,
                 ..Wanted::LOOPBACK
             },
-            "sign it, for servers and for clients: ",
+            "extendedKeyUsage=serverAuth,clientAuth",
         ),
         (
             Wanted {
                 server: false,
                 ..Wanted::LOOPBACK
             },
-            "does not allow extended key usage for server authentication",
+            "extendedKeyUsage=serverAuth,clientAuth",
         ),
     ];
     for (wanted, want) in cases {
@@ -297,6 +297,50 @@ fn what_the_others_would_refuse_is_found_before() {
         ..Wanted::LOOPBACK
     };
     load(&files(&authority.write(directory.path(), &any))).expect("good");
+}
+
+#[test]
+fn a_chain_in_any_order_loads_also_in_one_file_with_its_key() {
+    let authority = Authority::new("ca");
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut files = files(&authority.write(directory.path(), &Wanted::LOOPBACK));
+    files.key = files.cert.clone();
+    let (issued, ca) = (authority.issue(&Wanted::LOOPBACK), authority.pem());
+    let (cert, key) = (issued.cert.as_str(), issued.key.as_str());
+    for parts in [[cert, &ca, key], [&ca, cert, key], [key, &ca, cert]] {
+        fs::write(&files.cert, parts.concat()).expect("written");
+        let tls = ReplicaTls::load(&files, ["127.0.0.1:1"]).expect("it loads");
+        assert_eq!(tls.0.current().facts.subject, Wanted::LOOPBACK.name);
+    }
+}
+
+#[test]
+fn certificates_from_short_openssl_commands_say_how_to_reissue_them() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let files = files(&Authority::new("ca").write(directory.path(), &Wanted::LOOPBACK));
+    // What `openssl req -x509` makes: a self-signed CA certificate.
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a host");
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let self_signed = params.self_signed(&key).expect("signed").pem();
+    let key = key.serialize_pem();
+    let unsupported = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
+    let cases = [
+        (self_signed.as_str(), key.as_str(), "basicConstraints=CA:FALSE"),
+        (
+            include_str!("version1.pem"),
+            &key,
+            "is X.509 version 1 (reissue it",
+        ),
+        (&self_signed, unsupported, "has an unsupported type or size"),
+    ];
+    for (cert, key, want) in cases {
+        for (path, content) in [(&files.cert, cert), (&files.ca, &self_signed), (&files.key, key)] {
+            fs::write(path, content).expect("written");
+        }
+        let line = load(&files).expect_err(want).line();
+        assert!(line.contains(want), "{line}");
+    }
 }
 
 /// A handshake in memory: the version that both sides speak, or why there is none.
