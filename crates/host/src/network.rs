@@ -71,9 +71,11 @@ impl Stream {
         }
     }
 
-    /// The same connection, which is known to come from there.
+    /// Records the remote address of an accepted connection.
     #[must_use]
-    pub fn coming_from(self, remote: SocketAddr) -> Self {
+    pub fn coming_from(self, mut remote: SocketAddr) -> Self {
+        // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
+        remote.set_ip(remote.ip().to_canonical());
         Self {
             remote: Some(remote),
             ..self

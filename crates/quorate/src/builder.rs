@@ -31,7 +31,7 @@ pub struct Builder {
     replicas: Vec<Listed>,
     joins: bool,
     data: Option<Data>,
-    bind: String,
+    bind: Option<String>,
     http: Option<String>,
     profile: Profile,
     snapshot: SnapshotEvery,
@@ -60,7 +60,7 @@ impl Builder {
             replicas: Vec::new(),
             joins: false,
             data: None,
-            bind: "0.0.0.0".to_owned(),
+            bind: None,
             http: None,
             profile: Profile::default(),
             snapshot: SnapshotEvery::default(),
@@ -109,9 +109,10 @@ impl Builder {
         self
     }
 
-    /// The host on which the replica's own three ports are bound; `0.0.0.0` by default.
+    /// The local address for the client, peer and liveness ports. The default is `0.0.0.0` if this replica's listed
+    /// addresses are IPv4, and otherwise `::`, which accepts both IPv4 and IPv6.
     pub fn bind(mut self, host: impl Into<String>) -> Self {
-        self.bind = host.into();
+        self.bind = Some(host.into());
         self
     }
 
@@ -239,7 +240,7 @@ impl Builder {
         } = listen::listen(
             &*replicas,
             &*self.network,
-            &self.bind,
+            self.bind.as_deref(),
             &entry,
             self.http.as_deref(),
         )
