@@ -63,7 +63,12 @@ fn wrong_flags_and_settings_are_told_in_one_line() {
     let replicas = ["--replicas", LIST, "--name", "a"];
     type Case<'a> = (&'a str, &'a [&'a str], &'a [(&'a str, &'a str)], &'a str);
     let cases: &[Case<'_>] = &[
-        ("nothing at all", &[], &[], "no replicas are listed"),
+        (
+            "a name without a list",
+            &["--name", "a"],
+            &[],
+            "no replicas are listed",
+        ),
         ("an unknown flag", &["--replica", LIST], &[], "--replica"),
         ("a flag without its value", &["--name"], &[], "--name"),
         ("a word too many", &["a"], &[], "a"),
@@ -79,9 +84,14 @@ fn wrong_flags_and_settings_are_told_in_one_line() {
             "a time beyond its limit",
             &["--drain-ms", "999999999999"],
             &[],
-            "drain_ms",
+            "--drain-ms",
         ),
-        ("an empty list", &["--replicas", "", "--name", "a"], &[], "="),
+        (
+            "an empty list",
+            &["--replicas", "", "--name", "a"],
+            &[],
+            "the list is empty",
+        ),
         (
             "a list of two",
             &["--replicas", "a=x,b=y", "--name", "a"],
@@ -153,7 +163,7 @@ fn wrong_flags_and_settings_are_told_in_one_line() {
             "an unknown log format",
             &["--log-format", "xml"],
             &[],
-            "neither text nor json",
+            "choose text or json",
         ),
         ("a broken filter", &["--log", "info,=,=x=y"], &[], "log"),
         (
@@ -178,7 +188,7 @@ fn wrong_flags_and_settings_are_told_in_one_line() {
             "an unknown key",
             &["--config", "unknown.toml"],
             &[],
-            "unknown field `nmae`",
+            "unknown key \"nmae\"",
         ),
         (
             "a file that is cut off",
@@ -190,7 +200,7 @@ fn wrong_flags_and_settings_are_told_in_one_line() {
             "a key of another type",
             &["--config", "kind.toml"],
             &[],
-            "invalid type",
+            "expected a duration",
         ),
         (
             "an unknown profile in a file",

@@ -1,44 +1,48 @@
-//! `quorate config`: the commented configuration file, or a check of one.
+//! `quorate config`: prints the sample configuration file, or checks one.
 
-use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::exit::{Failure, chain};
-use crate::serve::{self, COMMENTED, Settings};
+use crate::exit::Failure;
+use crate::input::environment::Environment;
+use crate::output::{note, write};
+use crate::serve::{self, SAMPLE, Settings, Values};
 
-/// Flags of `config`.
+const AFTER_HELP: &str = "\
+--check reads the file, the flags and the environment exactly as `serve` does, and loads the TLS files. It does not
+open the ports or the data directory.
+
+Examples:
+  quorate config > quorate.toml
+  quorate config --check quorate.toml --name a";
+
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  quorate config > quorate.toml && quorate config --check quorate.toml")]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct Arguments {
-    /// Check this file as `serve --config` would, and say what is wrong with it
+    /// Check this file instead of printing the sample
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
+    #[command(flatten)]
+    flags: Values,
 }
 
-/// Prints or checks.
-pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let text = match &arguments.check {
-        None => COMMENTED.to_owned(),
-        Some(path) => {
-            let serve = serve::Arguments {
-                config: Some(path.clone()),
-                ..serve::Arguments::default()
-            };
-            let settings = Settings::read(&serve)?;
-            settings
-                .builder()
-                .check()
-                .map_err(|error| Failure::Usage(chain(&error)))?;
-            format!(
-                "{} is good: replica {} of {}\n",
-                path.display(),
-                settings.name,
-                settings.replicas.len()
-            )
-        }
+pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
+    let Some(path) = &arguments.check else {
+        return match arguments.flags.is_empty() {
+            true => write(SAMPLE),
+            false => Err(Failure::Usage(
+                "settings can be given only with --check FILE".to_owned(),
+            )),
+        };
     };
-    let written = std::io::stdout().write_all(text.as_bytes());
-    written.map_err(|error| Failure::Failed(format!("standard output cannot be written: {error}")))
+    let settings = Settings::read(arguments.flags, environment, Some(path))?;
+    for unknown in environment.unknown(&serve::variables()) {
+        note(&unknown.to_string());
+    }
+    let (name, count) = (&settings.name, settings.replicas.len());
+    write(&format!(
+        "{} is valid: replica {name} of {count}\n",
+        path.display()
+    ))
 }

@@ -1,71 +1,83 @@
-//! How a command reaches a cluster: the flags that all of them take.
-//!
-//! Promises: what is wrong with an address or a time is told before anything is dialled. Left out on purpose: what is
-//! asked; each command says that.
+//! The flags that commands use to connect to a cluster.
 
 use std::future::pending;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::value_parser;
 use quorate_client::{Client, TlsFiles, v1};
-use quorate_types::check_address;
 use tokio::runtime::Builder;
 
 use crate::exit::Failure;
+use crate::input::address::{Endpoint, endpoints};
+use crate::input::value::millis;
 use crate::output::{Format, Output};
 
-/// Longest time that a command may be given, milliseconds: a day, as the client has it.
+/// The heading of these flags in help.
+pub(crate) const HEADING: &str = "Cluster and output";
+/// The client library's limit: a day.
 const DEADLINE_MS_MAX: u64 = 86_400_000;
 
-/// See the module.
+/// The value of one `--seeds`, which may be repeated.
+type Endpoints = Vec<Endpoint>;
+
 #[derive(Debug, Clone, clap::Args)]
-#[command(next_help_heading = "Cluster and output")]
+#[command(next_help_heading = HEADING)]
 pub(crate) struct Connection {
-    /// Replicas to begin with, as host:port,host:port; one that runs is enough, the others are found from there
+    /// Replicas to connect to, separated by commas: HOST, HOST:PORT or a URL. One running replica is enough to discover
+    /// the others. QUORATE_ENDPOINTS also sets this
     #[arg(
         long,
+        visible_alias = "endpoints",
         global = true,
         env = "QUORATE_SEEDS",
         value_name = "ADDRESSES",
-        value_delimiter = ',',
         default_value = "127.0.0.1:2379",
-        value_parser = seed
+        value_parser = endpoints
     )]
-    seeds: Vec<String>,
+    seeds: Vec<Endpoints>,
 
-    /// Speak TLS with replicas whose certificate is of this CA, PEM
+    /// Use TLS, and verify the replicas' certificates with this CA (PEM)
     #[arg(long, global = true, env = "QUORATE_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
-    /// The certificate to show to replicas that ask for one, PEM
+    /// The client certificate, for replicas that require one (PEM)
     #[arg(long, global = true, env = "QUORATE_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
 
-    /// The key of --tls-cert, PEM
+    /// The private key of --tls-cert (PEM)
     #[arg(long, global = true, env = "QUORATE_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
-    /// How the result is shown: tables for people, or JSON, one object a line
+    /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     output: Format,
 
-    /// How long to wait for the cluster, milliseconds
+    /// How long to wait for the cluster: milliseconds, or a duration such as 30s
     #[arg(
         long,
         global = true,
         value_name = "MS",
         default_value_t = 10_000,
-        value_parser = value_parser!(u64).range(1..=DEADLINE_MS_MAX)
+        value_parser = |text: &str| millis(text, 1..=DEADLINE_MS_MAX)
     )]
     deadline_ms: u64,
 }
 
 impl Connection {
-    /// A client of the cluster. It dials in the background.
+    /// A client of the cluster. It connects in the background.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let client = Client::builder(self.seeds.iter().map(String::as_str)).deadline(self.deadline());
-        let client = match self.tls()? {
+        let tls = self.tls()?;
+        let seeds = self.seeds.iter().flatten();
+        if let Some(Endpoint { address, .. }) = seeds.clone().find(|seed| seed.tls == Some(tls.is_none())) {
+            return Err(Failure::Usage(match tls {
+                None => format!("https://{address} needs TLS; give the CA of its certificate with --tls-ca"),
+                Some(_) => format!(
+                    "http://{address} has no TLS, but --tls-ca or QUORATE_TLS_CA is set; write https://"
+                ),
+            }));
+        }
+        let client = Client::builder(seeds.map(|seed| seed.address.as_str())).deadline(self.deadline());
+        let client = match tls {
             Some(files) => client.tls(files),
             None => client,
         };
@@ -78,15 +90,15 @@ impl Connection {
         let identity = match (&self.tls_cert, &self.tls_key) {
             (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
             (None, None) => None,
-            (Some(_), None) => return Err(half("--tls-key")),
-            (None, Some(_)) => return Err(half("--tls-cert")),
+            (Some(_), None) => return Err(incomplete_tls("--tls-key")),
+            (None, Some(_)) => return Err(incomplete_tls("--tls-cert")),
         };
         match &self.tls_ca {
             Some(ca) => Ok(Some(TlsFiles {
                 ca: ca.clone(),
                 identity,
             })),
-            None if identity.is_some() => Err(half("--tls-ca")),
+            None if identity.is_some() => Err(incomplete_tls("--tls-ca")),
             None => Ok(None),
         }
     }
@@ -96,12 +108,12 @@ impl Connection {
         Duration::from_millis(self.deadline_ms)
     }
 
-    /// How the result is to be shown.
+    /// The output format.
     pub(crate) fn format(&self) -> Format {
         self.output
     }
 
-    /// Runs a command with a client, which is closed whatever comes of it.
+    /// Runs a command with a client, and closes the client afterwards.
     pub(crate) async fn run(
         &self,
         command: impl AsyncFnOnce(&Client, &Output) -> Result<(), Failure>,
@@ -118,30 +130,21 @@ impl Connection {
     }
 }
 
-fn half(missing: &str) -> Failure {
+fn incomplete_tls(missing: &str) -> Failure {
     Failure::Usage(format!(
-        "TLS is half configured: {missing} is not given; give --tls-ca alone, or with --tls-cert and --tls-key"
+        "incomplete TLS settings: {missing} is missing; use --tls-ca alone, or with --tls-cert and --tls-key"
     ))
-}
-
-fn seed(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    match check_address(text) {
-        Ok(()) => Ok(text.to_owned()),
-        Err(error) => Err(error.to_string()),
-    }
 }
 
 /// Runs a command that talks to a cluster.
 pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    // One worker of its own, so that connections live on while the output waits for its reader.
+    // A worker thread keeps the connections alive while the output is blocked.
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure::Failed(format!("the runtime cannot be started: {error}")))?;
+    let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
     runtime.block_on(command)
 }
 
-/// Waits until any replica answers, also in a group without a leader.
+/// Waits until any replica responds, even in a cluster without a leader.
 pub(crate) async fn reached(client: &Client) -> Result<(), Failure> {
     let stale = client.stale_root();
     let request = v1::ListDatabasesRequest {
@@ -151,7 +154,7 @@ pub(crate) async fn reached(client: &Client) -> Result<(), Failure> {
         }),
     };
     let answered = async {
-        // The other branch tells why nobody answers.
+        // The other branch reports the error.
         if stale.list_databases(request).await.is_err() {
             pending::<()>().await;
         }

@@ -1,7 +1,4 @@
-//! How a command ends when it does not end well: one line for people, one number for scripts.
-//!
-//! Promises: a reader that has enough of the output (`quorate ... | head`) is no failure; whatever a server put into a
-//! message, its line stays one line and a terminal obeys nothing in it.
+//! Errors of commands: one line on standard error, and an exit code.
 
 use std::fmt;
 use std::io;
@@ -14,15 +11,15 @@ use crate::output::text::plain;
 /// Why a command failed. The line says what to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The operation failed or the cluster refused it.
+    /// The operation failed or the cluster rejected it.
     Failed(String),
     /// The command line, the environment or a file is wrong; nothing was done.
     Usage(String),
-    /// No answer of the cluster within the deadline.
+    /// The cluster did not respond before the deadline.
     Unavailable(String),
     /// A fault stopped the replica.
     Fault(String),
-    /// Whoever read the output went away: the command ends, and all is well.
+    /// Standard output was closed, as by `quorate ... | head`. This is not an error.
     ReaderGone,
 }
 
@@ -38,7 +35,7 @@ impl Failure {
         }
     }
 
-    /// Says on standard error why the command ends.
+    /// Prints the error, with control characters escaped.
     pub(crate) fn tell(&self) {
         if *self != Self::ReaderGone {
             eprintln!("quorate: {}", plain(&self.to_string()));
@@ -52,7 +49,7 @@ impl fmt::Display for Failure {
             Self::Failed(line) | Self::Usage(line) | Self::Unavailable(line) | Self::Fault(line) => {
                 f.write_str(line)
             }
-            Self::ReaderGone => f.write_str("the reader of the output is gone"),
+            Self::ReaderGone => f.write_str("standard output was closed"),
         }
     }
 }
@@ -68,15 +65,15 @@ impl From<Error> for Failure {
         let message = error.to_string();
         match error {
             Error::Unavailable { outcome, .. } => Self::Unavailable(match outcome {
-                Outcome::NotExecuted => format!(
-                    "{message}; name replicas that run with --seeds, or allow more time with --deadline-ms"
-                ),
-                Outcome::Unknown => format!("{message}; look whether it happened before you repeat it"),
+                Outcome::NotExecuted => {
+                    format!("{message}; check that --seeds lists a running replica, or raise --deadline-ms")
+                }
+                Outcome::Unknown => format!("{message}; check whether it took effect before you retry"),
             }),
             Error::Protocol { source, .. } => {
                 let cause = source.map(|source| format!(": {source}")).unwrap_or_default();
                 Self::Failed(format!(
-                    "{message}{cause}; check that --seeds name replicas of Quorate, of this version"
+                    "{message}{cause}; check that --seeds lists Quorate replicas of this version"
                 ))
             }
             _ => Self::Failed(message),
@@ -89,7 +86,7 @@ impl From<io::Error> for Failure {
         if error.kind() == io::ErrorKind::BrokenPipe {
             Self::ReaderGone
         } else {
-            Self::Failed(format!("the output cannot be written: {error}"))
+            Self::Failed(format!("cannot write the output: {error}"))
         }
     }
 }
@@ -150,14 +147,14 @@ mod tests {
                 "not executed",
                 unavailable(Outcome::NotExecuted),
                 Failure::Unavailable,
-                "nobody answered; nothing was executed; name replicas that run with --seeds, or allow more time with \
+                "nobody answered; nothing was executed; check that --seeds lists a running replica, or raise \
                  --deadline-ms",
             ),
             (
                 "unknown",
                 unavailable(Outcome::Unknown),
                 Failure::Unavailable,
-                "nobody answered; whether it was executed is not known; look whether it happened before you repeat it",
+                "nobody answered; whether it was executed is not known; check whether it took effect before you retry",
             ),
             (
                 "another program",
@@ -166,7 +163,7 @@ mod tests {
                     source: Some("what?".into()),
                 },
                 Failure::Failed,
-                "Unimplemented: what?; check that --seeds name replicas of Quorate, of this version",
+                "Unimplemented: what?; check that --seeds lists Quorate replicas of this version",
             ),
         ];
         for (name, error, code, message) in cases {

@@ -1,11 +1,9 @@
-//! What the binary `quorate` does: one replica, a cluster on a laptop, and the commands that look at clusters, change them and
-//! measure them.
+//! The `quorate` command: runs a replica or a local cluster, and inspects, changes and benchmarks clusters.
 //!
-//! Promises: what a command prints on standard output is its result and nothing else; everything else, one clear line at
-//! an error included, goes to standard error; exit codes are those of [`exit::Failure`]. Left out on purpose: any
-//! knowledge that a library has not; commands parse, call and print. This is a library only so that tests reach what is in it; nothing
-//! here is an interface.
+//! Standard output carries only a command's result. Everything else goes to standard error, where an error is one line.
+//! This is a library only so that tests can reach it; nothing here is a stable interface.
 
+mod about;
 mod balance;
 mod bench;
 mod catalog;
@@ -15,12 +13,15 @@ mod connect;
 mod dev;
 mod exit;
 mod index;
+mod input;
 mod leader;
 mod load;
 mod loaded;
 mod member;
 mod output;
 mod recover;
+#[cfg(test)]
+mod reference;
 mod resource_group;
 mod segment;
 mod serve;
@@ -36,19 +37,26 @@ mod works;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::exit::Failure;
+use crate::input::environment::Environment;
 
 const AFTER_HELP: &str = "\
-Exit codes: 0 it worked; 1 the operation failed or was refused; 2 wrong usage or configuration; 3 no answer of the
-cluster within the deadline; 4 a fault stopped the replica (serve).
+Getting started:
+  quorate serve    Run one replica that serves the etcd API on 127.0.0.1:2379
+  quorate dev      Run a local cluster of three, and try a failover
 
-Start here:  quorate dev";
+Exit codes:
+  0  Success
+  1  The operation failed or was rejected
+  2  Invalid usage or configuration
+  3  The cluster did not respond before the deadline
+  4  A fault stopped the replica (serve)";
 
-/// The coordinator of a distributed vector database: three or five replicas, one Raft group, takeover in milliseconds.
+/// Quorate is a Raft coordinator cluster that serves etcd's API and replaces etcd under Milvus.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, after_help = AFTER_HELP, max_term_width = 100, disable_help_subcommand = true)]
+#[command(name = "quorate", version, after_help = AFTER_HELP, max_term_width = 100, verbatim_doc_comment)]
 struct CommandLine {
     #[command(subcommand)]
     command: Command,
@@ -57,62 +65,75 @@ struct CommandLine {
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "there is one, parsed once")]
 enum Command {
-    /// Start a whole cluster on this machine, with workers and load, to look at and to break
+    /// Run a local cluster with simulated workers and load, to try out failures
     Dev(dev::Arguments),
     /// Run one replica
     Serve(serve::Arguments),
-    /// Print a commented configuration file for `serve`, or check one
+    /// Print a sample configuration file for `serve`, or check one
     Config(config::Arguments),
-    /// Show how every replica is doing
+    /// Show the state of every replica
     Status(status::Status),
-    /// Show who leads, or hand leadership over
+    /// Show the leader, or transfer leadership
     Leader(leader::Arguments),
-    /// Show who is a member; let replicas vote, remove and replace them
+    /// List, promote, remove and replace members
     Member(member::Arguments),
     /// Create, change and show databases, collections, partitions and aliases
     Catalog(catalog::Catalog),
-    /// Load a collection, or some partitions of it, so that it can be searched
+    /// Load a collection or some of its partitions for searching
     Load(load::Load),
-    /// Release a collection, or some partitions of it
+    /// Release a collection or some of its partitions
     Release(load::Release),
-    /// Show what is loaded, how far it is, and which query nodes serve it
+    /// Show loaded collections, their progress, and the query nodes that serve them
     Loaded(loaded::Arguments),
-    /// Create, fill and show groups of query nodes
+    /// Manage groups of query nodes
     ResourceGroup(resource_group::Arguments),
-    /// Pause and resume the spreading of work over the workers
+    /// Pause and resume rebalancing across workers
     Balance(balance::Arguments),
-    /// Show, flush and drop the segments that collections are kept in
+    /// Show, flush and drop segments
     Segment(segment::Arguments),
-    /// Show the channels that rows come through, and who consumes them
+    /// Show insert channels and the workers that consume them
     Channel(channel::Arguments),
-    /// Create, change, drop and show indexes, and how far they are built
+    /// Create, change, drop and show indexes
     Index(index::Arguments),
-    /// Show the workers that hold sessions
+    /// Show worker sessions
     Sessions(sessions::Arguments),
-    /// Run simulated workers, which take work like real ones
+    /// Run simulated workers
     Worker(worker::Arguments),
-    /// Show the workers and what they hold; empty one before it stops
+    /// Show workers and their assignments, or drain a worker
     Workers(workers::Arguments),
-    /// Say why channels, segments and index tasks are where they are, or what they wait for
+    /// Explain where channels, segments and index tasks are placed, or why they are waiting
     Explain(works::Explain),
     /// Move a channel, a segment or an index task to another worker
     Move(works::Move),
-    /// Show changes as they happen
+    /// Stream changes as they happen
     Watch(watch::Arguments),
-    /// Back the cluster up into a file, look into one, or make a new cluster out of it
+    /// Save, inspect and restore backups
     Snapshot(snapshot::Arguments),
-    /// Last resort: make a new cluster out of one surviving replica when the quorum is lost for good
+    /// Rebuild a cluster from one surviving replica after a permanent loss of quorum
     Recover(recover::Arguments),
-    /// Measure: how long clients wait when the leader fails, and what much of everything changes
+    /// Benchmark failover, timestamps, sessions and workers
     Bench(bench::Arguments),
+    /// Print the version and the commit
+    Version(about::Version),
+    /// Print a shell completion script
+    Completions(about::Completions),
+    /// Print the man page, or write all man pages to a directory
+    Man(about::Man),
 }
 
-/// The whole program.
+/// The definition of the command line.
+fn command(environment: &Environment) -> clap::Command {
+    input::flags::with_common_rules(CommandLine::command(), environment)
+}
+
+/// Runs the program.
 #[must_use]
 pub fn main() -> ExitCode {
-    // A pipe that was closed ends a command by an error of its writes, not by a panic of println.
-    let parsed = CommandLine::try_parse().map_err(|error| usage::failure(&error));
-    match parsed.and_then(|line| run(line.command)) {
+    let environment = Environment::new(std::env::vars_os());
+    let matches = command(&environment).try_get_matches();
+    let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
+    let parsed = parsed.map_err(|error| usage::failure(&error));
+    match parsed.and_then(|line| run(line.command, &environment)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             failure.tell();
@@ -121,20 +142,30 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// What is wrong with a configuration file's text, in one line.
+/// Checks the text of a configuration file.
 ///
 /// # Errors
-/// That line.
+/// One line that says what is wrong.
 pub fn check_configuration(text: &str) -> Result<(), String> {
     serve::check_text(text)
 }
 
-fn run(command: Command) -> Result<(), Failure> {
-    match command {
+fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
+    // `serve` and `config` report every unknown variable. Other commands run in scripts, which may have variables of their own.
+    if !matches!(subcommand, Command::Serve(_) | Command::Config(_)) {
+        let unknown = environment.unknown(&serve::variables());
+        for typo in unknown.iter().filter(|unknown| unknown.similar.is_some()) {
+            output::note(&typo.to_string());
+        }
+    }
+    match subcommand {
+        Command::Version(arguments) => about::version(&arguments),
+        Command::Completions(arguments) => about::completions(&arguments, command(environment)),
+        Command::Man(arguments) => about::man(&arguments, command(environment)),
         Command::Dev(arguments) => dev::run(&arguments),
-        Command::Serve(arguments) => serve::run(&arguments),
+        Command::Serve(arguments) => serve::run(arguments, environment),
         Command::Bench(arguments) => bench::run(arguments),
-        Command::Config(arguments) => config::run(&arguments),
+        Command::Config(arguments) => config::run(arguments, environment),
         Command::Status(status) => connect::block_on(status::run(status)),
         Command::Leader(arguments) => connect::block_on(leader::run(arguments)),
         Command::Member(arguments) => connect::block_on(member::run(arguments)),
@@ -160,12 +191,10 @@ fn run(command: Command) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn the_command_line_is_consistent() {
-        CommandLine::command().debug_assert();
+        command(&Environment::default()).debug_assert();
     }
 }

@@ -1,4 +1,4 @@
-//! The binary `quorate`; see the library beside it.
+//! The `quorate` binary. The commands are in the library of this crate.
 
 mod allocator;
 

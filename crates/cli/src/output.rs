@@ -1,8 +1,7 @@
-//! Where a command's result goes: tables for people, or JSON for programs, one object a line.
+//! Prints results as tables, or as JSON with one object per line.
 //!
-//! Promises: every line is written whole; nothing that came from a server reaches a terminal as a control character
-//! (see [`text`]); a listing holds at most [`CHUNK_ROWS`] rows at a time. Left out on purpose: colours, and what the
-//! results are; each command renders its own with pure functions.
+//! Control characters from a server never reach the terminal (see [`text`]), and a listing holds at most [`CHUNK_ROWS`]
+//! rows in memory.
 
 pub(crate) mod table;
 pub(crate) mod text;
@@ -18,29 +17,30 @@ use serde::Serialize;
 use crate::exit::Failure;
 use table::{Column, Table};
 
-/// Rows whose widths are looked at together. A longer table keeps the widths of its first so many rows.
+/// A long table is printed in chunks of this many rows.
 const CHUNK_ROWS: usize = 1_000;
 
-/// How results are shown.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Tables and text
     #[default]
+    #[value(alias = "simple", alias = "text")]
     Table,
-    /// For programs: one JSON object a line.
+    /// One JSON object per line
     Json,
 }
 
-/// A thing in a listing: for programs it is itself, for people a row of cells.
+/// An item of a listing: a JSON object, or a table row.
 pub(crate) trait Listed: Serialize {
-    /// The heads of its cells.
+    /// The columns of the table.
     const COLUMNS: &'static [Column];
 
     /// As many as there are columns.
     fn cells(&self) -> Vec<String>;
 }
 
-/// Things that are all there, for people.
+/// Renders a complete listing as a table.
 pub(crate) fn tabled<V: Listed>(rows: &[V]) -> String {
     let mut table = Table::new(V::COLUMNS);
     rows.iter().for_each(|row| table.row(row.cells()));
@@ -66,7 +66,7 @@ impl Output {
         }
     }
 
-    /// Writes things that are all there: a table, or each as a line of JSON.
+    /// Writes a complete listing.
     pub(crate) fn rows<V: Listed>(&self, rows: &[V]) -> Result<(), Failure> {
         match self.format {
             Format::Table => write(&tabled(rows)),
@@ -115,7 +115,7 @@ impl Output {
     }
 }
 
-/// Says something beside the result.
+/// Prints a line on standard error.
 pub(crate) fn note(text: &str) {
     eprintln!("quorate: {}", text::plain(text));
 }
@@ -130,7 +130,7 @@ pub(crate) fn write(lines: &str) -> Result<(), Failure> {
 /// `view` as one line of JSON without anything that a terminal would obey.
 pub(crate) fn json_line<V: Serialize>(view: &V) -> Result<String, Failure> {
     let json = serde_json::to_string(view)
-        .map_err(|error| Failure::Failed(format!("the result cannot be shown as JSON: {error}")))?;
+        .map_err(|error| Failure::Failed(format!("cannot format the result as JSON: {error}")))?;
     let mut line = text::json_safe(&json);
     line.push('\n');
     Ok(line)

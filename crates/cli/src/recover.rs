@@ -1,7 +1,4 @@
-//! `quorate recover`: the last resort, with its consequences told before anything is done.
-//!
-//! Promises: nothing is changed without --yes or a typed yes; what is told is what was found, and what cannot be known is
-//! called so. Left out on purpose: how; the library does it.
+//! `quorate recover`: explains the consequences, asks for confirmation, and makes a new cluster from one replica.
 
 use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -16,35 +13,35 @@ use crate::output::{Format, Output, note};
 use crate::serve;
 
 const AFTER_HELP: &str = "\
-When a majority of the replicas is lost for good, no election can succeed any more. This makes the directory of one that
-survived into a new cluster of one member, with everything that its log holds. Stop the replica first. If several
-survived, run `quorate recover` without --yes on each: take the one whose log ends at the highest term, and among those
-at the highest index. The old members can never take part in the new cluster: wipe their directories.
+Use this only when a majority of the replicas is lost permanently, so that no leader can be elected. It turns the data
+directory of one survivor into a new cluster of one member, with everything in its log. Stop the replica first.
+
+If several replicas survived, run this without --yes on each, and choose the one whose log ends at the highest term and,
+among those, at the highest index. The old members can never rejoin with their data: wipe their directories.
 
 Example:
   quorate recover --force-new-cluster --data-dir /var/lib/quorate --name b --yes
   quorate serve --data-dir /var/lib/quorate --name b --replicas b=10.0.0.2";
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Arguments {
-    /// Says that the old cluster is given up
+    /// Confirm that the old cluster is abandoned
     #[arg(long, required = true)]
     force_new_cluster: bool,
-    /// The data directory of the replica that survived
+    /// The data directory of the surviving replica
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// The name of that replica
     #[arg(long, value_name = "NAME")]
     name: String,
-    /// Where it is reached from now on, when that has changed: a list of one, as for `serve`
+    /// Its new address, if that has changed: a list of one replica, as for `serve`
     #[arg(long, value_name = "NAME=HOST")]
     replicas: Option<String>,
-    /// Do it without asking
+    /// Do not ask for confirmation; required without a terminal
     #[arg(long)]
     yes: bool,
-    /// How the result is shown: words for people, or JSON
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: Format,
 }
@@ -63,7 +60,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     }
     if !arguments.yes && !is_agreed()? {
         return Err(Failure::Usage(
-            "nothing was changed; add --yes to make the new cluster".to_owned(),
+            "nothing was changed; add --yes to create the new cluster".to_owned(),
         ));
     }
     let last = recovery.last();
@@ -76,7 +73,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 
 /// The one entry of a list, which must be that of the replica itself.
 fn only(list: &str, name: &MemberName) -> Result<Listed, Failure> {
-    let listed = serve::parse_list(list).map_err(Failure::Usage)?;
+    let listed = serve::parse_list(list, None).map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     match <[Listed; 1]>::try_from(listed) {
         Ok([listed]) if listed.name == *name => Ok(listed),
         _ => Err(Failure::Usage(format!(
@@ -101,9 +98,7 @@ fn outlook(recovery: &Recovery) -> Vec<String> {
     let committed = log.committed.map_or(0, |committed| committed.index.0);
     let open = match last.index.0.saturating_sub(committed) {
         0 => String::new(),
-        open => format!(
-            "; of the last {open} it is not known whether they were committed, and they count, acknowledged or not"
-        ),
+        open => format!("; the last {open} entries may not have been committed, but they will be applied"),
     };
     vec![
         format!(
@@ -114,24 +109,24 @@ fn outlook(recovery: &Recovery) -> Vec<String> {
             "kept: everything in its log, which ends at index {} of term {}{open}",
             last.index, last.term
         ),
-        "lost: what the others acknowledged without this replica; how much that is cannot be known from here"
+        "lost: what the other replicas committed without this one; the amount cannot be determined here"
             .to_owned(),
     ]
 }
 
-/// Asks whoever sits at the terminal.
+/// Asks for confirmation, if there is a terminal.
 fn is_agreed() -> Result<bool, Failure> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return Ok(false);
     }
-    note("type yes to go on");
+    note("type yes to continue");
     let mut line = String::new();
     stdin
         .lock()
         .read_line(&mut line)
-        .map_err(|error| Failure::Failed(format!("the answer cannot be read: {error}")))?;
-    Ok(line.trim() == "yes")
+        .map_err(|error| Failure::Failed(format!("cannot read the confirmation: {error}")))?;
+    Ok(line.trim().eq_ignore_ascii_case("yes"))
 }
 
 fn failure(error: &RecoverError) -> Failure {
@@ -166,11 +161,11 @@ impl View {
 
     fn show(&self) -> String {
         let kept = self.kept.as_ref().map_or_else(String::new, |kept| {
-            format!("; what was there is kept in {kept}: remove it when all is well")
+            format!("; the old data is kept in {kept}: remove it once the cluster works")
         });
         let line = format!(
-            "{} is the new cluster {}, with everything up to index {}; start it with itself as the only one in --replicas, \
-             clients at {}{kept}",
+            "{} is the new cluster {}, with everything up to index {}; start it with only itself in --replicas; \
+             it serves clients at {}{kept}",
             self.name, self.cluster_id, self.last_index, self.client_address
         );
         plain(&line) + "\n"

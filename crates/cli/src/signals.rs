@@ -4,7 +4,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::Failure;
 
-/// SIGINT, SIGTERM, and those that a terminal sends when it goes.
+/// SIGINT, SIGTERM, SIGHUP and SIGQUIT.
 #[derive(Debug)]
 pub(crate) struct Signals {
     all: [Signal; 4],
@@ -14,7 +14,7 @@ impl Signals {
     /// From now on they no longer end the process by themselves.
     pub(crate) fn new() -> Result<Self, Failure> {
         let listen = |kind| {
-            signal(kind).map_err(|error| Failure::Failed(format!("signals cannot be received: {error}")))
+            signal(kind).map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))
         };
         let [interrupt, terminate] = [SignalKind::interrupt(), SignalKind::terminate()];
         let [hangup, quit] = [SignalKind::hangup(), SignalKind::quit()];

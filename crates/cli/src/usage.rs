@@ -1,13 +1,10 @@
-//! What is wrong with a command line, in one line.
-//!
-//! Promises: help and versions that were asked for stay as they are; a mistake is told in one line of bounded length, as
-//! every other failure is. Pure but for the parser's own exit.
+//! Shortens the parser's errors to one line of bounded length, like every other error.
 
 use clap::error::ErrorKind;
 
 use crate::exit::Failure;
 
-/// Longest line: a value of a hundred kilobytes is not repeated.
+/// Longer lines are cut.
 const LINE_CHARS_MAX: usize = 400;
 
 /// The failure behind an error of the parser; does not return when help or the version was asked for.

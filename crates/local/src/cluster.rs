@@ -47,7 +47,7 @@ impl Cluster {
             "a local cluster has at most {} replicas",
             NAMES.len()
         );
-        let ports = cluster_ports(&plan.directory, plan.replicas)?;
+        let ports = cluster_ports(&plan.directory, plan.replicas, plan.client_port)?;
         let list: Vec<String> = NAMES
             .iter()
             .zip(&ports)
@@ -78,7 +78,7 @@ impl Cluster {
             .get(self.processes.len())
             .expect("a local cluster has at most five replicas");
         let directory = self.plan.directory.join(name);
-        let ports = cluster_ports(&directory, 1)?[0];
+        let ports = cluster_ports(&directory, 1, None)?[0];
         let others = self
             .processes
             .iter()
@@ -149,7 +149,7 @@ impl Cluster {
         loop {
             let leader = client.leader().borrow().clone();
             let why = match leader {
-                None => "no leader answers".to_owned(),
+                None => "no leader responds".to_owned(),
                 Some(leader) => match unaware(&asking, &were_running, &leader).await {
                     None => return Ok(leader),
                     Some(why) => why,
@@ -214,11 +214,11 @@ async fn unaware(client: &Client, processes: &[&Process], leader: &Leader) -> Op
         let members = client.members();
         let mut here = members.iter().filter(|member| member.client_address == address);
         let Some(node) = here.next_back().map(|member| NodeId(member.node_id)) else {
-            return Some(format!("replica {} is no member yet", process.name));
+            return Some(format!("replica {} is not a member yet", process.name));
         };
         let status = match client.cluster().status(node).await {
             Ok(status) => status,
-            Err(error) => return Some(format!("replica {} gives no status: {error}", process.name)),
+            Err(error) => return Some(format!("replica {} returned no status: {error}", process.name)),
         };
         let known = status.topology.and_then(|topology| topology.leader);
         if known.is_none_or(|known| known.node_id != leader.node.0) {
@@ -266,8 +266,8 @@ fn entry(name: &str, ports: &Ports) -> String {
     )
 }
 
-/// The ports of the cluster in this directory: those of its earlier life, or free ones, written down for the next.
-fn cluster_ports(directory: &Path, replicas: usize) -> Result<Vec<Ports>, LocalError> {
+/// The ports recorded in this directory, or else free ones, which are then recorded. `first` replaces the first free one.
+fn cluster_ports(directory: &Path, replicas: usize, first: Option<u16>) -> Result<Vec<Ports>, LocalError> {
     let path = directory.join("ports");
     let numbers = match std::fs::read_to_string(&path)
         .ok()
@@ -275,7 +275,12 @@ fn cluster_ports(directory: &Path, replicas: usize) -> Result<Vec<Ports>, LocalE
     {
         Some(numbers) => numbers,
         None => {
-            let numbers = ports::free(replicas * 4)?;
+            let mut numbers = ports::free(replicas * 4)?;
+            if let Some(first) = first {
+                numbers.retain(|&port| port != first);
+                numbers.insert(0, first);
+                numbers.truncate(replicas * 4);
+            }
             let text: Vec<String> = numbers.iter().map(u16::to_string).collect();
             let written = std::fs::create_dir_all(directory)
                 .and_then(|()| std::fs::write(&path, text.join(" ") + "\n"));
@@ -307,8 +312,9 @@ mod tests {
     #[test]
     fn a_directory_keeps_its_ports() {
         let directory = tempfile::tempdir().expect("a directory");
-        let first = cluster_ports(directory.path(), 3).expect("ports");
-        let again = cluster_ports(directory.path(), 3).expect("ports");
+        let first = cluster_ports(directory.path(), 3, Some(2379)).expect("ports");
+        assert_eq!((first.len(), first[0].client), (3, 2379));
+        let again = cluster_ports(directory.path(), 3, None).expect("ports");
         let clients = |ports: &[Ports]| ports.iter().map(|ports| ports.client).collect::<Vec<_>>();
         assert_eq!(clients(&first), clients(&again));
         let cases = [

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-/// See the module.
+/// Why an operation on a local cluster failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
     /// The program could not be started.
@@ -11,44 +11,44 @@ pub enum LocalError {
     Spawn {
         /// The program.
         program: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         cause: io::Error,
     },
     /// A directory or a file of the cluster cannot be made.
-    #[error("{} cannot be made", .path.display())]
+    #[error("{} cannot be created", .path.display())]
     File {
         /// Which.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         cause: io::Error,
     },
     /// No free ports were found.
     #[error(
-        "no {wanted} free ports were found on 127.0.0.1 between 15000 and 31999; stop some programs that listen there"
+        "cannot find {wanted} free ports on 127.0.0.1 between 15000 and 31999; stop some programs that listen there"
     )]
     Ports {
         /// How many were looked for.
         wanted: usize,
     },
-    /// The replica runs already.
-    #[error("replica {0} runs already")]
+    /// The replica is already running.
+    #[error("replica {0} is already running")]
     Running(String),
     /// The replica does not run.
-    #[error("replica {0} does not run")]
+    #[error("replica {0} is not running")]
     NotRunning(String),
     /// A signal could not be sent.
     #[error("replica {name} cannot be signalled")]
     Signal {
         /// Whose process.
         name: String,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         cause: io::Error,
     },
     /// A replica ended while the cluster was to become ready.
-    #[error("replica {name} ended ({how}); the end of its log {}:\n{tail}", .log.display())]
+    #[error("replica {name} exited ({how}); the end of its log {}:\n{tail}", .log.display())]
     Ended {
         /// Which.
         name: String,

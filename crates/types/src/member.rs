@@ -72,7 +72,7 @@ impl fmt::Display for MemberName {
     }
 }
 
-/// Why a text is not a member's name.
+/// Why a string is not a valid member name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameError {
     /// It has no characters.
@@ -82,7 +82,7 @@ pub enum NameError {
         /// Its length.
         bytes: usize,
     },
-    /// It has a character that host names do not have, or starts with a mark.
+    /// It contains a character that host names cannot have, or starts with punctuation.
     Character {
         /// The first such character.
         found: char,
@@ -109,7 +109,7 @@ impl fmt::Display for NameError {
 
 impl std::error::Error for NameError {}
 
-/// Why a text is not a `host:port` address.
+/// Why a string is not a `host:port` address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressError {
     address: String,
@@ -119,17 +119,15 @@ pub struct AddressError {
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown: String = self.address.chars().take(80).collect();
-        write!(
-            f,
-            "{shown:?} is not an address: {}; write host:port, for example 10.0.0.7:2380",
-            self.why
-        )
+        write!(f, "{shown:?} is not an address: {}; write host:port", self.why)
     }
 }
 
 impl std::error::Error for AddressError {}
 
-/// Checks the shape of `host:port` without resolving it; IPv6 hosts stand in brackets.
+/// Checks the syntax of `host:port` without resolving it. IPv6 hosts need brackets.
+///
+/// The state machine calls this, so the set of accepted addresses must not change.
 ///
 /// # Errors
 /// [`AddressError`] names what is missing or wrong.
@@ -142,6 +140,9 @@ pub fn check_address(address: &str) -> Result<(), AddressError> {
     };
     if address.len() > ADDRESS_BYTES_MAX {
         return wrong("it is longer than 260 bytes");
+    }
+    if address.contains("://") {
+        return wrong("it is a URL");
     }
     let Some((host, port)) = address.rsplit_once(':') else {
         return wrong("it has no port");
@@ -157,7 +158,7 @@ pub fn check_address(address: &str) -> Result<(), AddressError> {
         .chars()
         .any(|c| c.is_whitespace() || c.is_control() || c == '/')
     {
-        return wrong("its host has a character that no host name has");
+        return wrong("its host contains an invalid character");
     }
     match port.parse::<u16>() {
         Ok(_) if port.bytes().all(|b| b.is_ascii_digit()) => Ok(()),
@@ -210,5 +211,7 @@ mod tests {
         for (address, want) in cases {
             assert_eq!(check_address(address).is_ok(), *want, "{address:?}");
         }
+        let error = check_address("http://host:2379").expect_err("a URL");
+        assert!(error.to_string().contains("it is a URL"), "{error}");
     }
 }

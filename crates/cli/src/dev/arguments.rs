@@ -4,32 +4,39 @@ use std::path::PathBuf;
 
 use quorate::Profile;
 
-/// Workers at most: each keeps a stream open.
+use crate::input::value;
+
+/// Each worker keeps a stream open.
 const WORKERS_MAX: u16 = 1_000;
 
-/// Starts a whole cluster on this machine, with workers and load, to look at and to break
-///
-/// The replicas are processes of their own on free loopback ports. Everything ends with this command. With a terminal it
-/// shows one live screen; without one, or with --plain, it prints what happens as lines and takes commands as lines on
-/// stdin: kill a, kill leader, pause b, resume b, stop c, start c, transfer [b], status, help, quit.
+const AFTER_HELP: &str = "\
+The replicas are child processes on loopback ports, and stop with this command. On a terminal it shows a live screen.
+Otherwise, or with --plain, it prints events as lines and reads commands from standard input:
+kill a, kill leader, pause b, resume b, stop c, start c, transfer [b], status, help, quit.";
+
 #[derive(Debug, Clone, clap::Args)]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct Arguments {
     /// How many replicas: 1, 3 or 5
     #[arg(long, value_name = "N", default_value = "3", value_parser = replicas)]
     pub(super) replicas: usize,
-    /// Keep data and logs here, and go on from what is there; without it, a temporary directory is used and removed
+    /// Client port of the first replica, or 0 for a random one. By default 2379 if it is free. A cluster that is resumed
+    /// from --dir keeps its ports
+    #[arg(long, value_name = "PORT")]
+    pub(super) port: Option<u16>,
+    /// Keep data and logs in this directory, and resume the cluster in it. By default a temporary directory is used
     #[arg(long, value_name = "DIR")]
     pub(super) dir: Option<PathBuf>,
-    /// Timeouts of the replicas: lan, zone or region
-    #[arg(long, default_value_t = Profile::default())]
+    /// Election timeouts: lan, zone or region
+    #[arg(long, default_value_t = Profile::default(), value_parser = value::profile)]
     pub(super) profile: Profile,
-    /// How many simulated workers hold sessions, 0 to 1000
+    /// How many simulated workers to run: 0 to 1000
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(0..=i64::from(WORKERS_MAX)))]
     pub(super) workers: u16,
-    /// Print lines instead of showing a screen, also on a terminal
+    /// Print lines instead of showing a live screen, even on a terminal
     #[arg(long)]
     pub(super) plain: bool,
-    /// Keep the temporary directory at the end
+    /// Keep the temporary directory on exit
     #[arg(long, conflicts_with = "dir")]
     pub(super) keep: bool,
 }
@@ -39,7 +46,7 @@ fn replicas(text: &str) -> Result<usize, String> {
         "1" => Ok(1),
         "3" => Ok(3),
         "5" => Ok(5),
-        _ => Err("a group has 1, 3 or 5 replicas".to_owned()),
+        _ => Err("a cluster has 1, 3 or 5 replicas".to_owned()),
     }
 }
 
@@ -77,8 +84,8 @@ mod tests {
     #[test]
     fn wrong_flags_say_what_is_right() {
         let cases = [
-            ("--replicas 2", "a group has 1, 3 or 5 replicas"),
-            ("--replicas x", "a group has 1, 3 or 5 replicas"),
+            ("--replicas 2", "a cluster has 1, 3 or 5 replicas"),
+            ("--replicas x", "a cluster has 1, 3 or 5 replicas"),
             ("--profile moon", "choose lan, zone or region"),
             ("--workers 1001", "1001 is not in 0..=1000"),
             ("--workers -1", "unexpected argument"),

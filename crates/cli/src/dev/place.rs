@@ -18,10 +18,10 @@ const REPLICAS: [&str; 5] = ["a", "b", "c", "d", "e"];
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PlaceError {
     /// It holds other things.
-    #[error("{} is not empty and holds no cluster of this command; choose an empty or a new directory", .0.display())]
+    #[error("{} is not empty and was not created by quorate dev; choose an empty or new directory", .0.display())]
     Foreign(PathBuf),
     /// Its cluster has another size.
-    #[error("{} holds a cluster of {held}; give --replicas {held}, or another directory", .path.display())]
+    #[error("{} holds a cluster of {held} replicas; use --replicas {held}, or another directory", .path.display())]
     Size {
         /// The directory.
         path: PathBuf,
@@ -41,7 +41,7 @@ pub(super) enum PlaceError {
     },
 }
 
-/// See the module.
+/// The directory of the cluster.
 #[derive(Debug)]
 pub(super) struct Place {
     path: PathBuf,

@@ -1,8 +1,8 @@
-//! The life of the command: place, processes, catalog, load; then the user's wishes until the end; then all of it away.
+//! Starts the local cluster and its load, runs the user's commands, and cleans up.
 //!
-//! Promises: a signal is heard at any moment; whatever way it ends, the processes are gone, also paused ones, then the
-//! temporary directory, then the terminal is as before.
+//! However the command ends, it stops the processes, then removes the temporary directory, then restores the terminal.
 
+use std::net::TcpListener;
 use std::time::Duration;
 
 use quorate_client::Client;
@@ -24,6 +24,7 @@ use super::state::{self, Setting, State};
 use super::verbs::{HELP, Target, Verb};
 use super::workload::{catalog, reads, rows, workers, writes};
 use crate::exit::{Failure, chain};
+use crate::input::address::CLIENT_PORT;
 use crate::signals::Signals;
 
 /// The cluster comes up within this, or something is wrong.
@@ -45,6 +46,7 @@ const BATCH: usize = 256;
 pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
     // Before anything is there to be left behind.
     let mut signals = Signals::new()?;
+    let port = client_port(arguments.port, CLIENT_PORT)?;
     let mut place = match &arguments.dir {
         Some(path) => Place::given(path, arguments.replicas).map_err(place_failure)?,
         None => Place::temporary().map_err(place_failure)?,
@@ -53,19 +55,19 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
         place.keep();
     }
     let mut face = Face::new(arguments.plain)
-        .map_err(|error| Failure::Failed(format!("the terminal cannot be used: {error}")))?;
+        .map_err(|error| Failure::Failed(format!("cannot use the terminal: {error}")))?;
     let mut state = State::new(Setting {
         began: Moment::now(),
         profile: arguments.profile.to_string(),
         directory: place.path().display().to_string(),
         workers: usize::from(arguments.workers),
     });
-    let lived = live(arguments, &place, &mut face, &mut state, &mut signals).await;
+    let lived = live(arguments, port, &place, &mut face, &mut state, &mut signals).await;
     let kept = (!place.is_temporary()).then(|| place.path().display().to_string());
     let left = place.leave().map_err(place_failure);
     let words: Vec<String> = match &kept {
         Some(path) => vec![format!(
-            "data and logs are kept; go on with: quorate dev --dir {path}"
+            "data and logs are kept; resume with: quorate dev --dir {path}"
         )],
         None => Vec::new(),
     };
@@ -73,9 +75,24 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
     lived.and(left)
 }
 
+/// The client port of the first replica; `None` for a random one.
+fn client_port(given: Option<u16>, default: u16) -> Result<Option<u16>, Failure> {
+    let probe = |port| TcpListener::bind(("127.0.0.1", port)).map(|_| port);
+    match given {
+        None => Ok(probe(default).ok()),
+        Some(0) => Ok(None),
+        Some(port) => probe(port).map(Some).map_err(|error| {
+            Failure::Failed(format!(
+                "cannot listen on port {port}: {error}; choose another --port"
+            ))
+        }),
+    }
+}
+
 /// From the start of the processes to their end.
 async fn live(
     arguments: &Arguments,
+    port: Option<u16>,
     place: &Place,
     face: &mut Face,
     state: &mut State,
@@ -93,9 +110,10 @@ async fn live(
         Stage::Starting(format!("starting {what} in {}", place.path().display())),
     );
     let program = std::env::current_exe()
-        .map_err(|error| Failure::Failed(format!("the program's own file is not known: {error}")))?;
+        .map_err(|error| Failure::Failed(format!("cannot find this program's executable: {error}")))?;
     let plan = Plan::new(program, place.path())
         .replicas(replicas)
+        .client_port(port)
         .profile(&arguments.profile.to_string());
     let cluster = Cluster::start(plan)
         .await
@@ -289,6 +307,7 @@ impl<'a> Show<'a> {
                 .spawn(rows::run(self.load.clone(), self.events.clone()));
         }
         let seeds = self.cluster.seeds().join(",");
+        self.say(Tone::Plain, format!("etcd endpoints {seeds}"));
         self.say(Tone::Plain, format!("seeds {seeds}"));
         self.say(
             Tone::Plain,
@@ -322,7 +341,7 @@ impl<'a> Show<'a> {
             }
             Verb::KillWorker => match self.state.workers.busiest() {
                 Some(number) => self.kill_worker(number),
-                None => self.say(Tone::Bad, "no worker holds anything".to_owned()),
+                None => self.say(Tone::Bad, "no worker has an assignment".to_owned()),
             },
             Verb::Do(Deed::Kill, Target::Named(name)) if self.state.workers.named(&name).is_some() => {
                 let number = self.state.workers.named(&name);
@@ -381,7 +400,7 @@ impl<'a> Show<'a> {
                 // Nobody listens when the end has begun.
                 tell(
                     &events,
-                    Event::Said(Tone::Bad, format!("leadership was not handed over: {error}")),
+                    Event::Said(Tone::Bad, format!("the leadership transfer failed: {error}")),
                 )
                 .await;
             }
@@ -402,7 +421,7 @@ async fn begin(cluster: &Cluster, client: Client, events: Events) -> Result<Stri
     .await;
     let client = client.with_deadline(START_WITHIN);
     let created = catalog::create(&client).await;
-    created.map_err(|error| Failure::Failed(format!("the demo catalog cannot be created: {error}")))
+    created.map_err(|error| Failure::Failed(format!("cannot create the demo catalog: {error}")))
 }
 
 fn stage(face: &mut Face, state: &mut State, stage: Stage) {
@@ -411,9 +430,7 @@ fn stage(face: &mut Face, state: &mut State, stage: Stage) {
 }
 
 fn broken(error: &tokio::task::JoinError) -> Failure {
-    Failure::Failed(format!(
-        "a broken invariant ends this command (a bug, please report it): {error}"
-    ))
+    Failure::Failed(format!("internal error; please report this bug: {error}"))
 }
 
 fn place_failure(error: PlaceError) -> Failure {
@@ -427,5 +444,21 @@ fn local_failure(error: &LocalError) -> Failure {
     match error {
         LocalError::NotReady { .. } => Failure::Unavailable(chain(error)),
         _ => Failure::Failed(chain(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_port_is_taken_only_if_it_is_free() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let busy = listener.local_addr().unwrap().port();
+        // Binding port 0 always succeeds, so it stands for a free default.
+        assert_eq!(client_port(None, 0), Ok(Some(0)));
+        assert_eq!(client_port(None, busy), Ok(None));
+        assert_eq!(client_port(Some(0), 0), Ok(None));
+        assert!(client_port(Some(busy), 0).is_err());
     }
 }

@@ -1,8 +1,4 @@
-//! Text from elsewhere, made harmless for a terminal.
-//!
-//! Promises: what comes out has no control characters, no line breaks and nothing that reorders or hides what stands
-//! beside it; a program that reads the JSON gets the very text back. Left out on purpose: the width of wide characters
-//! (a table with them is crooked, not wrong).
+//! Escapes untrusted text for a terminal: control characters, line breaks, and characters that hide or reorder text.
 
 use std::fmt::Write;
 

@@ -1,104 +1,143 @@
-//! The configuration file of `serve`.
-//!
-//! Promises: an unknown key is an error, not a surprise later; the commented file that is printed names every key with
-//! its default. Left out on purpose: changes while the replica runs.
+//! Reads the configuration file of `serve`. An unknown key is an error.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use serde::Deserialize;
+use toml::de::{DeTable, DeValue};
 
-use crate::exit::{Failure, chain};
+use super::table::{SETTINGS, Setting};
+use super::values::Values;
+use crate::input::environment::similar;
+use crate::output::text::{cut, plain};
 
-/// The file that `quorate config` prints, which is the one in deploy/: every key, commented out, with its default.
-pub(crate) const COMMENTED: &str = include_str!("../../../../deploy/quorate.toml");
-/// A larger file is not a configuration.
+/// The file that `quorate config` prints: every key, commented out.
+pub(crate) const SAMPLE: &str = include_str!("../../../../deploy/quorate.toml");
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// What a file can say. See [`super::arguments::Arguments`] for the meaning of each key.
-#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct File {
-    pub(crate) name: Option<String>,
-    pub(crate) replicas: Option<Vec<String>>,
-    pub(crate) peers_dns: Option<String>,
-    pub(crate) group_size: Option<u32>,
-    pub(crate) join: Option<bool>,
-    pub(crate) data_dir: Option<PathBuf>,
-    pub(crate) bind: Option<String>,
-    pub(crate) http: Option<String>,
-    pub(crate) tls_cert: Option<PathBuf>,
-    pub(crate) tls_key: Option<PathBuf>,
-    pub(crate) tls_ca: Option<PathBuf>,
-    pub(crate) tls_client_ca: Option<PathBuf>,
-    pub(crate) profile: Option<String>,
-    pub(crate) session_grace_ms: Option<u64>,
-    pub(crate) auto_compaction_mode: Option<String>,
-    pub(crate) auto_compaction_retention: Option<String>,
-    pub(crate) quota_backend_bytes: Option<u64>,
-    pub(crate) max_txn_ops: Option<u64>,
-    #[serde(default)]
-    pub(crate) lease: Lease,
-    pub(crate) snapshot_every: Option<u64>,
-    pub(crate) snapshot_keep: Option<u64>,
-    pub(crate) drain_ms: Option<u64>,
-    pub(crate) log: Option<String>,
-    pub(crate) log_format: Option<String>,
+pub(super) fn read(path: &Path) -> Result<Values, String> {
+    let shown = path.display();
+    let unreadable = |error| format!("cannot read the configuration file {shown}: {error}");
+    let metadata = std::fs::metadata(path).map_err(unreadable)?;
+    if !metadata.is_file() {
+        return Err(format!("the configuration {shown} is not a file"));
+    }
+    if metadata.len() > FILE_BYTES_MAX {
+        return Err(format!("the configuration file {shown} is larger than 1 MiB"));
+    }
+    let bytes = std::fs::read(path).map_err(unreadable)?;
+    parse(&decode(&bytes), &shown.to_string())
 }
 
-/// The keys that begin with `lease.`
-#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Lease {
-    pub(crate) orphan_grace: Option<String>,
-    pub(crate) silent_after: Option<String>,
-    pub(crate) ttl_max_s: Option<u64>,
+/// Decodes UTF-8, or the UTF-16 that Windows tools write. Invalid bytes are harmless in comments, and rejected elsewhere.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16_lossy(&units)
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    }
 }
 
-impl File {
-    /// Reads the file at `path`.
-    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
-        let shown = path.display();
-        let metadata = std::fs::metadata(path)
-            .map_err(|error| Failure::Usage(format!("the configuration {shown} cannot be read: {error}")))?;
-        if !metadata.is_file() {
-            return Err(Failure::Usage(format!(
-                "the configuration {shown} is not a file; name a TOML file"
-            )));
+/// Parses the text of the file called `name`. An error is one line.
+pub(super) fn parse(text: &str, name: &str) -> Result<Values, String> {
+    let text = text
+        .trim_start_matches('\u{feff}')
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
+    let mut reader = Reader {
+        text: &text,
+        name,
+        values: Values::default(),
+    };
+    let table = DeTable::parse(&text).map_err(|error| {
+        let offset = error.span().map_or(0, |span| span.start);
+        let (position, message) = (reader.position(offset), plain(error.message()));
+        let line = text.lines().nth(reader.line(offset) - 1).unwrap_or_default();
+        format!(
+            "{position} is not valid TOML: {message}: {:?}",
+            cut(line.trim(), 60)
+        )
+    })?;
+    reader.table("", table.get_ref())?;
+    Ok(reader.values)
+}
+
+struct Reader<'a> {
+    text: &'a str,
+    name: &'a str,
+    values: Values,
+}
+
+impl Reader<'_> {
+    fn table(&mut self, prefix: &str, table: &DeTable<'_>) -> Result<(), String> {
+        for (key, value) in table {
+            let position = self.position(key.span().start);
+            let key = format!("{prefix}{}", key.get_ref());
+            let flag = key.replace(['_', '.'], "-").to_ascii_lowercase();
+            let section = format!("{flag}-");
+            if let DeValue::Table(table) = value.get_ref()
+                && SETTINGS.iter().any(|setting| setting.flag.starts_with(&section))
+            {
+                self.table(&format!("{key}."), table)?;
+                continue;
+            }
+            let Some(setting) = SETTINGS.iter().find(|setting| setting.flag == flag) else {
+                let hint = match similar(&flag.replace('-', "_"), SETTINGS.iter().map(Setting::key)) {
+                    Some(similar) => format!("did you mean {similar}?"),
+                    None => "`quorate config` lists the keys".to_owned(),
+                };
+                return Err(format!("unknown key {:?} in {position}; {hint}", cut(&key, 60)));
+            };
+            let origin = format!("{} in {position}", setting.key());
+            if self.values.has(setting.flag) {
+                return Err(format!("{origin} is set twice, in different spellings"));
+            }
+            let text = as_text(setting, value.get_ref());
+            let kind = value.get_ref().type_str();
+            let text =
+                text.ok_or_else(|| format!("invalid type for {origin}: expected a string, found {kind}"))?;
+            if text.contains(char::REPLACEMENT_CHARACTER) {
+                return Err(format!("{origin} is not UTF-8; save the file as UTF-8"));
+            }
+            self.values.insert(setting, text, origin);
         }
-        if metadata.len() > FILE_BYTES_MAX {
-            return Err(Failure::Usage(format!(
-                "the configuration {shown} has {} bytes; more than {FILE_BYTES_MAX} is no configuration",
-                metadata.len()
-            )));
-        }
-        let text = std::fs::read_to_string(path).map_err(|error| {
-            Failure::Usage(format!(
-                "the configuration {shown} cannot be read as text: {}",
-                chain(&error)
-            ))
-        })?;
-        Self::parse(&text).map_err(|why| {
-            Failure::Usage(format!(
-                "the configuration {shown} is wrong: {why}; `quorate config` prints a good one"
-            ))
-        })
+        Ok(())
     }
 
-    /// Parses a file's text; the error is one line.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        toml::from_str(text).map_err(|error| {
-            let line = error.span().map(|span| {
-                1 + text.as_bytes()[..span.start.min(text.len())]
-                    .iter()
-                    .filter(|&&byte| byte == b'\n')
-                    .count()
-            });
-            let message = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
-            match line {
-                Some(line) => format!("line {line}: {message}"),
-                None => message,
-            }
-        })
+    fn line(&self, offset: usize) -> usize {
+        1 + self
+            .text
+            .bytes()
+            .take(offset)
+            .filter(|&byte| byte == b'\n')
+            .count()
+    }
+
+    fn position(&self, offset: usize) -> String {
+        format!("line {} of {}", self.line(offset), self.name)
+    }
+}
+
+/// The value as it would be written in a flag; `None` if its type makes no sense for the setting.
+fn as_text(setting: &Setting, value: &DeValue<'_>) -> Option<String> {
+    match (value, setting.value) {
+        (DeValue::String(text), _) => Some(text.to_string()),
+        (DeValue::Array(entries), "LIST") => {
+            let entries = entries
+                .iter()
+                .map(|entry| Some(entry.get_ref().as_str()?.trim().trim_end_matches(',')));
+            Some(entries.collect::<Option<Vec<_>>>()?.join(","))
+        }
+        (_, "NAME" | "LIST" | "DOMAIN" | "HOST" | "FILE" | "DIR") => None,
+        (DeValue::Integer(number), _) => Some(match i128::from_str_radix(number.as_str(), number.radix()) {
+            Ok(number) => number.to_string(),
+            Err(_) => number.to_string(),
+        }),
+        (DeValue::Float(number), _) => Some(number.as_str().to_owned()),
+        (DeValue::Boolean(value), _) => Some(value.to_string()),
+        _ => None,
     }
 }
 
@@ -106,105 +145,135 @@ impl File {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_commented_file_says_nothing_until_its_keys_are_uncommented() {
-        assert_eq!(File::parse(COMMENTED), Ok(File::default()));
-        let keys: Vec<&str> = COMMENTED
-            .lines()
-            .filter_map(|line| line.strip_prefix('#'))
-            .filter(|line| !line.starts_with(' ') && line.contains(" = "))
-            .collect();
-        let file = File::parse(&keys.join("\n")).expect("every commented key is good");
-        let File {
-            name,
-            replicas,
-            peers_dns,
-            group_size,
-            join,
-            data_dir,
-            bind,
-            http,
-            tls_cert,
-            tls_key,
-            tls_ca,
-            tls_client_ca,
-            profile,
-            session_grace_ms,
-            auto_compaction_mode,
-            auto_compaction_retention,
-            quota_backend_bytes,
-            max_txn_ops,
-            lease,
-            snapshot_every,
-            snapshot_keep,
-            drain_ms,
-            log,
-            log_format,
-        } = file;
-        assert!(lease.orphan_grace.is_some() && lease.silent_after.is_some() && lease.ttl_max_s.is_some());
-        assert!(peers_dns.is_some() && group_size.is_some() && join.is_some());
-        assert!(
-            name.is_some() && replicas.is_some() && data_dir.is_some() && bind.is_some() && http.is_some()
-        );
-        assert!(tls_cert.is_some() && tls_key.is_some() && tls_ca.is_some() && tls_client_ca.is_some());
-        assert!(
-            profile.is_some()
-                && session_grace_ms.is_some()
-                && snapshot_every.is_some()
-                && snapshot_keep.is_some()
-        );
-        assert!(auto_compaction_mode.is_some() && auto_compaction_retention.is_some());
-        assert!(quota_backend_bytes.is_some() && max_txn_ops.is_some());
-        assert!(
-            drain_ms.is_some() && log.is_some() && log_format.is_some(),
-            "every key is shown"
-        );
+    fn text(values: &Values, flag: &str) -> Option<String> {
+        values.optional(flag, |text| Ok(text.to_owned())).unwrap()
     }
 
     #[test]
-    fn wrong_files_are_told_in_one_line() {
+    fn the_sample_shows_every_key_with_its_default() {
+        assert!(parse(SAMPLE, "sample").unwrap().is_empty());
+        let lines = SAMPLE.lines().filter_map(|line| line.strip_prefix('#'));
+        let keys: Vec<&str> = lines.filter(|line| !line.starts_with(' ')).collect();
+        let values = parse(&keys.join("\n"), "sample").unwrap();
+        for setting in SETTINGS {
+            assert!(
+                SAMPLE.contains(&format!("\n#{} = ", setting.key())),
+                "{}",
+                setting.flag
+            );
+            if setting.default.is_some() {
+                assert_eq!(
+                    text(&values, setting.flag).as_deref(),
+                    setting.default,
+                    "{}",
+                    setting.flag
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn spellings_of_keys_and_values() {
+        let cases = [
+            ("data_dir = 'd'", "data-dir", "d"),
+            ("data-dir = 'd'", "data-dir", "d"),
+            ("DATA_DIR = 'd'", "data-dir", "d"),
+            ("lease.orphan_grace = '1s'", "lease-orphan-grace", "1s"),
+            ("lease_orphan_grace = '1s'", "lease-orphan-grace", "1s"),
+            ("[lease]\norphan-grace = '1s'", "lease-orphan-grace", "1s"),
+            ("[tls]\nclient_ca = 'c'", "tls-client-ca", "c"),
+            ("drain_ms = 1_000", "drain-ms", "1000"),
+            ("drain_ms = 0x10", "drain-ms", "16"),
+            ("drain_ms = '5s'", "drain-ms", "5s"),
+            (
+                "auto_compaction_retention = 1000",
+                "auto-compaction-retention",
+                "1000",
+            ),
+            ("join = 1", "join", "1"),
+            ("http = false", "http", "false"),
+            ("replicas = 'a=x,b=y'", "replicas", "a=x,b=y"),
+            ("replicas = ['a=x,b=y,', ' c=z',]", "replicas", "a=x,b=y,c=z"),
+        ];
+        for (file, flag, want) in cases {
+            assert_eq!(
+                text(&parse(file, "f").expect(file), flag).as_deref(),
+                Some(want),
+                "{file}"
+            );
+        }
+    }
+
+    #[test]
+    fn encodings_and_line_endings() {
+        let utf16 =
+            |unit: fn(u16) -> [u8; 2]| "\u{feff}name = 'a'\r\n".encode_utf16().flat_map(unit).collect();
+        let cases: [Vec<u8>; 5] = [
+            "\u{feff}name = 'a'".into(),
+            "# comment\rname = 'a'\r".into(),
+            b"# caf\xe9\nname = 'a'".into(),
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ];
+        for bytes in cases {
+            assert_eq!(
+                text(&parse(&decode(&bytes), "f").unwrap(), "name").as_deref(),
+                Some("a"),
+                "{bytes:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line() {
         let long = format!("name = \"{}", "x".repeat(100_000));
         let cases = [
-            ("an unknown key", "nmae = \"a\"", "line 1: unknown field `nmae`"),
-            ("a wrong type", "\nname = 3", "line 2: invalid type: integer"),
-            ("a number below zero", "drain_ms = -1", "line 1: "),
-            ("a table instead of a value", "[name]", "line 1: "),
             (
-                "a key twice",
-                "name = \"a\"\nname = \"b\"",
-                "line 2: duplicate key",
+                "nmae = 'a'",
+                "unknown key \"nmae\" in line 1 of f; did you mean name?",
             ),
-            ("cut off", &long, "line 1: "),
-            ("not TOML", "\u{1}\u{2}", "line 1: "),
+            ("[lease]\nlog = 'info'", "unknown key \"lease.log\" in line 2"),
+            ("[server]", "unknown key \"server\""),
+            (
+                "\nname = 3",
+                "invalid type for name in line 2 of f: expected a string, found integer",
+            ),
+            ("[name]", "invalid type for name"),
+            ("replicas = [1]", "invalid type for replicas"),
+            ("data-dir = 'a'\ndata_dir = 'b'", "is set twice"),
+            (
+                "name = 'a'\nname = 'b'",
+                "line 2 of f is not valid TOML: duplicate key",
+            ),
+            ("name: a", "line 1 of f is not valid TOML"),
+            ("data_dir = 'caf\u{fffd}'", "is not UTF-8"),
+            (&long, "line 1 of f is not valid TOML"),
+            ("\u{1}\u{2}", "line 1 of f is not valid TOML"),
         ];
-        for (name, text, want) in cases {
-            let why = File::parse(text).expect_err(name);
+        for (text, want) in cases {
+            let why = parse(text, "f").expect_err(want);
             assert!(
-                why.starts_with(want) && !why.contains('\n') && why.len() < 600,
-                "{name}: {why}"
+                why.contains(want) && !why.contains('\n') && why.len() < 300,
+                "{why}"
             );
         }
     }
 
     #[test]
     fn files_that_cannot_be_read() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
-        std::fs::write(at("binary"), [0xff, 0xfe]).expect("writes");
-        let huge = std::fs::File::create(at("huge")).expect("creates");
-        huge.set_len(FILE_BYTES_MAX + 1).expect("grows");
-        let cases = [
-            (at("missing"), "cannot be read"),
-            (directory.path().to_owned(), "is not a file"),
-            (at("binary"), "cannot be read as text"),
-            (at("huge"), "is no configuration"),
-        ];
-        for (path, want) in cases {
-            let failure = File::read(&path).expect_err(want);
-            assert!(
-                matches!(&failure, Failure::Usage(line) if line.contains(want)),
-                "{failure}"
-            );
+        std::fs::File::create(at("huge"))
+            .unwrap()
+            .set_len(FILE_BYTES_MAX + 1)
+            .unwrap();
+        for (name, want) in [
+            ("missing", "cannot read"),
+            (".", "is not a file"),
+            ("huge", "larger than 1 MiB"),
+        ] {
+            let why = read(&at(name)).expect_err(want);
+            assert!(why.contains(want), "{why}");
         }
     }
 }

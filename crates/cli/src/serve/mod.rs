@@ -1,49 +1,73 @@
-//! `quorate serve`: one replica in this process, a thin shell over the library.
+//! `quorate serve`: runs one replica in this process.
 //!
-//! Promises: settings come from flags, the environment and a file, in this order of precedence, and are all checked
-//! before anything is opened; SIGTERM and SIGINT stop in order, a second one at once; a fault ends the process at once,
-//! because peers take over when it is gone. Left out on purpose: becoming a daemon, files of logs, rotation.
+//! All settings are checked before anything is opened. SIGTERM and SIGINT shut down gracefully, and a second one at once.
+//! A fault ends the process immediately, because its peers take over when it is gone.
 
 mod arguments;
 mod compaction;
 mod file;
 mod heir;
-mod leases;
 mod log;
 mod process;
 mod replicas;
 mod run;
 mod runtimes;
 mod settings;
-mod value;
+pub(crate) mod table;
+pub(crate) mod values;
 
 pub(crate) use arguments::Arguments;
-pub(crate) use file::COMMENTED;
+pub(crate) use file::SAMPLE;
 pub(crate) use process::raise_open_files_limit;
 pub(crate) use replicas::parse_list;
 pub(crate) use run::failure;
 pub(crate) use settings::Settings;
+pub(crate) use values::Values;
 
-use crate::exit::{Failure, chain};
-use file::File;
+use crate::exit::Failure;
+use crate::input::environment::Environment;
+use crate::input::flags::SEEDS_VARIABLES;
 use heir::Heir;
 
-/// Whether a configuration file with this text would do without flags; else what is wrong with it.
+/// Checks the text of a configuration file, without flags or environment.
 pub(crate) fn check_text(text: &str) -> Result<(), String> {
-    let settings = Settings::merge(&Arguments::default(), File::parse(text)?, "host")?;
-    settings.builder().check().map_err(|error| chain(&error))
+    let file = file::parse(text, "the file")?;
+    Settings::merge(Values::default(), Some(file), "host")?
+        .checked()
+        .map(drop)
 }
 
-/// Runs the replica until it is told to stop.
-pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let settings = Settings::read(arguments)?;
-    // Before the first log line, so that a wrong configuration is told in one line.
-    settings.builder().check().map_err(|error| run::failure(&error))?;
-    log::start(&settings)?;
+/// All environment variables that some command reads.
+pub(crate) fn variables() -> Vec<String> {
+    let others = SEEDS_VARIABLES
+        .into_iter()
+        .chain(["QUORATE_CONFIG"])
+        .map(str::to_owned);
+    table::SETTINGS
+        .iter()
+        .map(table::Setting::variable)
+        .chain(others)
+        .collect()
+}
+
+/// Runs the replica until a signal or a fault.
+pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
+    let settings = Settings::read(arguments.flags, environment, arguments.config.as_deref())?;
+    log::start(&settings.log, settings.log_json)?;
+    for unknown in environment.unknown(&variables()) {
+        tracing::warn!("{unknown}");
+    }
+    if settings.is_standalone {
+        let endpoint = &settings.replicas[0].client_address;
+        tracing::info!(
+            endpoint,
+            "no replicas are listed; running a single replica without fault tolerance"
+        );
+    }
     process::raise_open_files_limit();
     let heir = Heir::appoint();
     if let Err(error) = &heir {
-        tracing::warn!(%error, "no other process can share this one's memory and files: should it crash, the more it has, the later its peers notice");
+        tracing::warn!(%error, "cannot start the helper process; after a crash, peers may take longer to detect it");
     }
     if let Some(parent) = arguments.stop_with_parent {
         process::stop_with_parent(parent)?;

@@ -11,19 +11,14 @@ const OPEN_FILES_WANTED: u64 = 65_536;
 
 /// Ends this process when `parent` ends, however it ends.
 pub(crate) fn stop_with_parent(parent: u32) -> Result<(), Failure> {
-    set_parent_process_death_signal(Some(Signal::KILL)).map_err(|errno| {
-        Failure::Failed(format!(
-            "the end of the starting process cannot be followed: {errno}"
-        ))
-    })?;
+    set_parent_process_death_signal(Some(Signal::KILL))
+        .map_err(|errno| Failure::Failed(format!("cannot watch the parent process: {errno}")))?;
     // It may have ended before the line above; then this process has another parent now.
     let now = getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
     if now == Some(parent) {
         Ok(())
     } else {
-        Err(Failure::Failed(format!(
-            "the starting process {parent} has ended"
-        )))
+        Err(Failure::Failed(format!("the parent process {parent} has exited")))
     }
 }
 
@@ -42,13 +37,13 @@ pub(crate) fn raise_open_files_limit() {
             },
         );
         if let Err(errno) = raised {
-            tracing::warn!(%errno, "the limit of open files cannot be raised");
+            tracing::warn!(%errno, "cannot raise the open file limit");
         }
     }
     if wanted < OPEN_FILES_WANTED {
         tracing::warn!(
             limit = wanted,
-            "few open files are allowed; clients beyond it will be refused"
+            "the open file limit is low and bounds the number of clients; raise it to 65536 (ulimit -n, LimitNOFILE)"
         );
     }
 }
@@ -63,7 +58,7 @@ pub(crate) fn end_on_panic() {
             return;
         }
         default(panic);
-        tracing::error!(%panic, "a broken invariant ends this replica (a bug, please report it); start it again");
+        tracing::error!(%panic, "internal error; restart the replica and report this bug");
         std::process::exit(4);
     }));
 }

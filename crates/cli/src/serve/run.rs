@@ -1,4 +1,4 @@
-//! The life of a served replica: start, ready, until a signal or a fault.
+//! Starts the replica, and runs it until a signal or a fault.
 
 use quorate::{StartError, chain};
 use tokio::runtime::Handle;
@@ -20,7 +20,7 @@ async fn serve(settings: Settings, clients: &Handle) -> Result<(), Failure> {
     let coordinator = tokio::select! {
         started = settings.builder().clients_on(clients.clone()).start() => started.map_err(|error| failure(&error))?,
         name = signals.next() => {
-            tracing::info!(signal = name, "stopped before it had started");
+            tracing::info!(signal = name, "stopped during startup");
             return Ok(());
         }
     };
@@ -28,7 +28,7 @@ async fn serve(settings: Settings, clients: &Handle) -> Result<(), Failure> {
     loop {
         tokio::select! {
             name = signals.next() => {
-                tracing::info!(signal = name, "stopping in order; a second signal stops at once");
+                tracing::info!(signal = name, "shutting down gracefully; a second signal exits immediately");
                 break;
             }
             fault = coordinator.fault() => {
@@ -38,7 +38,7 @@ async fn serve(settings: Settings, clients: &Handle) -> Result<(), Failure> {
             ready = coordinator.ready(), if !is_ready => {
                 // A fault is told by its own branch.
                 if ready.is_ok() {
-                    tracing::info!("ready: part of the group, caught up, and the leader is known");
+                    tracing::info!("ready: this replica is a member, has caught up, and knows the leader");
                 }
                 is_ready = true;
             }
@@ -49,7 +49,7 @@ async fn serve(settings: Settings, clients: &Handle) -> Result<(), Failure> {
     std::mem::forget(coordinator.replica().clone());
     tokio::select! {
         () = coordinator.shutdown() => Ok(()),
-        name = signals.next() => Err(Failure::Failed(format!("stopped at once by a second signal ({name})"))),
+        name = signals.next() => Err(Failure::Failed(format!("shutdown interrupted by a second signal ({name})"))),
     }
 }
 
@@ -76,7 +76,7 @@ struct Signals {
 impl Signals {
     fn new() -> Result<Self, Failure> {
         let listen = |kind| {
-            signal(kind).map_err(|error| Failure::Failed(format!("signals cannot be received: {error}")))
+            signal(kind).map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))
         };
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,

@@ -12,7 +12,7 @@ use crate::exit::Failure;
 const THREADS_MIN: usize = 2;
 const THREADS_MAX: usize = 8;
 
-/// See the module.
+/// Separate runtimes, so that a burst of clients cannot delay heartbeats.
 pub(super) struct Runtimes {
     pub(super) consensus: Runtime,
     pub(super) clients: Runtime,
@@ -21,7 +21,7 @@ pub(super) struct Runtimes {
 impl Runtimes {
     pub(super) fn start() -> Result<Self, Failure> {
         let started = |runtime: std::io::Result<Runtime>| {
-            runtime.map_err(|error| Failure::Failed(format!("the runtime cannot be started: {error}")))
+            runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))
         };
         let mut clients = builder("clients");
         clients.on_thread_start(give_way);
@@ -47,6 +47,6 @@ fn builder(threads: &str) -> Builder {
 
 fn give_way() {
     if let Err(error) = quorate_host::give_way() {
-        tracing::debug!(%error, "threads for clients have the priority of all others");
+        tracing::debug!(%error, "cannot lower the priority of the client threads");
     }
 }

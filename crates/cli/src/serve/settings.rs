@@ -1,196 +1,153 @@
-//! What `serve` runs with, once flags, environment and file are put together.
-//!
-//! Promises: every value was checked, each mistake is one line that names where to correct it; a pure function of its
-//! inputs but for the host's name and the file. Left out on purpose: what the library checks anyhow (the list as a whole).
+//! Merges flags, environment and file into the checked settings of a replica. `serve` and `config --check` share this.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::{
-    AutoCompaction, Builder, Coordinator, LeasePolicy, Listed, Profile, SnapshotEvery, TXN_OPS_MAX, TlsFiles,
-};
+use quorate::{AutoCompaction, Builder, Coordinator, LeasePolicy, Listed, Profile, SnapshotEvery, TlsFiles};
 
-use super::arguments::Arguments;
-use super::file::File;
-use super::value::short;
-use super::{compaction, leases, replicas};
-use crate::exit::Failure;
+use super::values::Values;
+use super::{compaction, file, log, replicas};
+use crate::exit::{Failure, chain};
+use crate::input::address::{HTTP_PORT, bind_host, http_address};
+use crate::input::environment::Environment;
+use crate::input::value::{self, boolean, duration, is_off, is_second, number};
 
-/// Replicas that form a StatefulSet's group.
-const GROUP_SIZE_DEFAULT: u32 = 3;
+/// The name of a standalone replica. It is not the host name, which changes on laptops and in containers.
+const STANDALONE_NAME: &str = "local";
+const LOOPBACK: &str = "127.0.0.1";
+/// Bounds the list of a StatefulSet; the library checks which sizes can form a cluster.
+const GROUP_SIZE_MAX: u64 = 9;
 /// Longest `session_grace_ms` and `drain_ms`: an hour.
 const MS_MAX: u64 = 3_600_000;
-/// Most entries between snapshots: what a restart would have to replay.
+/// Most entries between snapshots, which a restart has to replay.
 const ENTRIES_MAX: u64 = 10_000_000;
-/// Largest quota: clients read it as a signed number.
-const QUOTA_BYTES_MAX: u64 = i64::MAX as u64;
-/// Largest `max_txn_ops`: a transaction is applied in one step, in which nobody else is served.
+/// Largest `max_txn_ops`: other requests wait while a transaction is applied.
 const TXN_OPS_CEILING: u64 = 65_536;
 
-/// See the module.
+/// The settings of a replica.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) name: String,
     pub(crate) replicas: Vec<Listed>,
-    pub(crate) joins: bool,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) bind: String,
-    pub(crate) http: Option<String>,
-    pub(crate) tls: Option<TlsFiles>,
-    pub(crate) profile: Profile,
-    pub(crate) session_grace: Duration,
-    pub(crate) compaction: Option<AutoCompaction>,
-    /// `None` leaves it to the library.
-    pub(crate) kv_quota_bytes: Option<u64>,
-    pub(crate) txn_ops_max: usize,
-    pub(crate) leases: LeasePolicy,
-    pub(crate) snapshot: SnapshotEvery,
-    pub(crate) drain: Duration,
-    pub(crate) log: String,
-    pub(crate) log_json: bool,
+    /// No cluster was configured, so this replica is the only one.
+    pub(super) is_standalone: bool,
+    joins: bool,
+    data_dir: PathBuf,
+    bind: Option<String>,
+    http: Option<String>,
+    tls: Option<TlsFiles>,
+    profile: Profile,
+    session_grace: Duration,
+    compaction: Option<AutoCompaction>,
+    kv_quota_bytes: Option<u64>,
+    txn_ops_max: usize,
+    leases: LeasePolicy,
+    snapshot: SnapshotEvery,
+    drain: Duration,
+    pub(super) log: String,
+    pub(super) log_json: bool,
 }
 
 impl Settings {
-    /// Puts everything together.
-    pub(crate) fn read(arguments: &Arguments) -> Result<Self, Failure> {
-        let file = match &arguments.config {
-            Some(path) => File::read(path)?,
-            None => File::default(),
-        };
-        Self::merge(arguments, file, &host_name()).map_err(Failure::Usage)
+    /// Reads and checks everything that can be checked without opening ports or the data directory.
+    pub(crate) fn read(
+        flags: Values,
+        environment: &Environment,
+        path: Option<&Path>,
+    ) -> Result<Self, Failure> {
+        let file = path.map(file::read).transpose().map_err(Failure::Usage)?;
+        let given = flags.or(Values::from_environment(environment));
+        Self::merge(given, file, &host_name())
+            .and_then(Self::checked)
+            .map_err(Failure::Usage)
     }
 
-    pub(super) fn merge(arguments: &Arguments, file: File, host: &str) -> Result<Self, String> {
-        let flag = |flag: &Option<String>, key: Option<String>| flag.clone().or(key);
-        let name = flag(&arguments.name, file.name).unwrap_or_else(|| host.to_owned());
-        let group_size = arguments.group_size.or(file.group_size);
-        let join = arguments.join.or(file.join).unwrap_or(false);
-        // A list or a domain among the flags goes before both in the file.
-        let in_flags = arguments.replicas.is_some() || arguments.peers_dns.is_some();
-        let (list_in_file, domain_in_file) = match in_flags {
-            true => (None, None),
-            false => (file.replicas, file.peers_dns),
-        };
-        let listed = match (&arguments.replicas, list_in_file) {
-            (Some(list), _) => Some(replicas::parse_list(list)?),
-            (None, Some(entries)) => {
-                let entries = entries.iter().map(|entry| replicas::parse(entry));
-                Some(entries.collect::<Result<_, _>>()?)
+    pub(super) fn checked(self) -> Result<Self, String> {
+        self.builder().check().map_err(|error| chain(&error))?;
+        Ok(self)
+    }
+
+    pub(super) fn merge(given: Values, file: Option<Values>, host: &str) -> Result<Self, String> {
+        let has_list = given.has("replicas") || given.has("peers-dns");
+        // These suggest a deployment whose list was forgotten, which must not start as a cluster of its own.
+        let expects_cluster =
+            file.is_some() || ["name", "join", "group-size"].iter().any(|flag| given.has(flag));
+        let is_standalone = !has_list && !expects_cluster;
+        let mut file = file.unwrap_or_default();
+        if has_list {
+            file.remove("replicas");
+            file.remove("peers-dns");
+        }
+        let values = given.or(file);
+
+        let tls = tls(&values)?;
+        let mut bind = values.optional("bind", bind_host)?;
+        let mut http = values.parse("http", http)?;
+        let default_name = if is_standalone { STANDALONE_NAME } else { host };
+        let name = values.optional("name", |name| Ok(name.to_owned()))?;
+        let name = name.unwrap_or_else(|| default_name.to_owned());
+        let (replicas, joins) = if is_standalone {
+            if bind.is_none() && !values.has("http") {
+                http = Some(format!("{LOOPBACK}:{HTTP_PORT}"));
             }
-            (None, None) => None,
+            let host = match bind.get_or_insert_with(|| LOOPBACK.to_owned()).as_str() {
+                "0.0.0.0" | "[::]" => LOOPBACK,
+                host => host,
+            };
+            (replicas::parse_list(&format!("{name}={host}"), None)?, false)
+        } else {
+            members(&values, &name, tls.is_some())?
         };
-        let domain = arguments.peers_dns.clone().or(domain_in_file);
-        let (replicas, joins) = match (listed, domain) {
-            (Some(_), Some(_)) => {
-                return Err("both replicas and peers_dns are given; give one of them".to_owned());
-            }
-            (Some(listed), None) if group_size.is_none() => (listed, join),
-            (Some(_), None) => {
-                return Err(
-                    "group_size goes with peers_dns; a list of replicas has its own length".to_owned(),
-                );
-            }
-            (None, Some(domain)) => {
-                let size = group_size.unwrap_or(GROUP_SIZE_DEFAULT);
-                let (listed, joins) = replicas::of_stateful_set(&name, &domain, size)?;
-                (listed, joins || join)
-            }
-            (None, None) => {
-                return Err(
-                    "no replicas are listed; give --replicas NAME=HOST,... or the key `replicas`, or --peers-dns in a \
-                     StatefulSet (quorate dev starts a cluster on this machine)"
-                        .to_owned(),
-                );
-            }
+        let millis = |flag| {
+            values.parse(flag, |text| {
+                value::millis(text, 0..=MS_MAX).map(Duration::from_millis)
+            })
         };
-        let path = |flag: &Option<PathBuf>, key: Option<PathBuf>| flag.clone().or(key);
-        let tls = tls(
-            path(&arguments.tls_cert, file.tls_cert),
-            path(&arguments.tls_key, file.tls_key),
-            path(&arguments.tls_ca, file.tls_ca),
-            path(&arguments.tls_client_ca, file.tls_client_ca),
-        )?;
-        let http = flag(&arguments.http, file.http).unwrap_or_else(|| "0.0.0.0:9091".to_owned());
-        let profile = match flag(&arguments.profile, file.profile) {
-            Some(profile) => profile.parse().map_err(|error| format!("profile: {error}"))?,
-            None => Profile::default(),
-        };
-        let log_json = match flag(&arguments.log_format, file.log_format).as_deref() {
-            None | Some("text") => false,
-            Some("json") => true,
-            Some(other) => return Err(format!("log_format: {:?} is neither text nor json", short(other))),
-        };
-        let compaction = compaction::parse(
-            flag(&arguments.auto_compaction_mode, file.auto_compaction_mode).as_deref(),
-            flag(
-                &arguments.auto_compaction_retention,
-                file.auto_compaction_retention,
-            )
-            .as_deref(),
-        )?;
-        let quota = arguments.quota_backend_bytes.or(file.quota_backend_bytes);
-        let quota = number("quota_backend_bytes", quota, 0, 0, QUOTA_BYTES_MAX)?;
-        let txn_ops = arguments.max_txn_ops.or(file.max_txn_ops);
-        let txn_ops = number("max_txn_ops", txn_ops, TXN_OPS_MAX as u64, 1, TXN_OPS_CEILING)?;
-        let default = SnapshotEvery::default();
-        let snapshot = SnapshotEvery {
-            entries: number(
-                "snapshot_every",
-                arguments.snapshot_every.or(file.snapshot_every),
-                default.entries,
-                10,
-                ENTRIES_MAX,
-            )?,
-            keep: number(
-                "snapshot_keep",
-                arguments.snapshot_keep.or(file.snapshot_keep),
-                default.keep,
-                0,
-                ENTRIES_MAX,
-            )?,
-        };
-        let ms = |key, flag: Option<u64>, file: Option<u64>, default| {
-            number(key, flag.or(file), default, 0, MS_MAX).map(Duration::from_millis)
-        };
+        let by_revision = values.parse("auto-compaction-mode", |text| {
+            is_second(text, ["periodic", "revision"])
+        })?;
         Ok(Self {
             name,
             replicas,
+            is_standalone,
             joins,
-            data_dir: arguments
-                .data_dir
-                .clone()
-                .or(file.data_dir)
-                .unwrap_or_else(|| PathBuf::from("quorate-data")),
-            bind: flag(&arguments.bind, file.bind).unwrap_or_else(|| "0.0.0.0".to_owned()),
-            http: (http != "off").then_some(http),
+            data_dir: values.path("data-dir")?.unwrap_or_default(),
+            bind,
+            http,
             tls,
-            profile,
-            session_grace: ms(
-                "session_grace_ms",
-                arguments.session_grace_ms,
-                file.session_grace_ms,
-                1_000,
-            )?,
-            compaction,
-            // As to etcd, 0 stands for the default.
-            kv_quota_bytes: (quota > 0).then_some(quota),
-            txn_ops_max: txn_ops as usize,
-            leases: leases::policy(arguments, file.lease)?,
-            snapshot,
-            drain: ms("drain_ms", arguments.drain_ms, file.drain_ms, 5_000)?,
-            log: flag(&arguments.log, file.log).unwrap_or_else(|| "info".to_owned()),
-            log_json,
+            profile: values.parse("profile", value::profile)?,
+            session_grace: millis("session-grace-ms")?,
+            compaction: values.parse("auto-compaction-retention", |text| {
+                compaction::parse(text, by_revision)
+            })?,
+            // As in etcd, 0 selects the default.
+            kv_quota_bytes: Some(values.parse("quota-backend-bytes", value::bytes)?)
+                .filter(|&bytes| bytes > 0),
+            txn_ops_max: values.parse("max-txn-ops", |text| number(text, 1..=TXN_OPS_CEILING))? as usize,
+            leases: LeasePolicy {
+                orphan_grace: values.parse("lease-orphan-grace", |text| {
+                    (!is_off(text)).then(|| duration(text, None)).transpose()
+                })?,
+                silent_after: values.parse("lease-silent-after", |text| duration(text, None))?,
+                ttl_max_s: values.optional("lease-ttl-max-s", value::seconds)?,
+            },
+            snapshot: SnapshotEvery {
+                entries: values.parse("snapshot-every", |text| number(text, 10..=ENTRIES_MAX))?,
+                keep: values.parse("snapshot-keep", |text| number(text, 0..=ENTRIES_MAX))?,
+            },
+            drain: millis("drain-ms")?,
+            log: values.parse("log", log::filter)?,
+            log_json: values.parse("log-format", |text| is_second(text, ["text", "json"]))?,
         })
     }
 
     /// The library's builder with these settings.
-    pub(crate) fn builder(&self) -> Builder {
-        let builder = Coordinator::builder()
+    pub(super) fn builder(&self) -> Builder {
+        let mut builder = Coordinator::builder()
             .name(&self.name)
             .replicas(self.replicas.clone())
             .joins(self.joins)
             .data_dir(&self.data_dir)
-            .bind(&self.bind)
             .profile(self.profile)
             .snapshot(self.snapshot)
             .session_grace(self.session_grace)
@@ -199,25 +156,60 @@ impl Settings {
             .txn_ops_max(self.txn_ops_max)
             .leases(self.leases)
             .drain_timeout(self.drain);
-        let builder = match &self.http {
-            Some(address) => builder.http(address),
-            None => builder,
-        };
-        match &self.tls {
-            Some(files) => builder.tls(files.clone()),
-            None => builder,
+        if let Some(host) = &self.bind {
+            builder = builder.bind(host);
         }
+        if let Some(address) = &self.http {
+            builder = builder.http(address);
+        }
+        if let Some(files) = &self.tls {
+            builder = builder.tls(files.clone());
+        }
+        builder
     }
 }
 
-/// The files of TLS: all that it needs, or none.
-fn tls(
-    cert: Option<PathBuf>,
-    key: Option<PathBuf>,
-    ca: Option<PathBuf>,
-    client_ca: Option<PathBuf>,
-) -> Result<Option<TlsFiles>, String> {
-    match (cert, key, ca) {
+/// The list of replicas, and whether this one only joins.
+fn members(values: &Values, name: &str, tls: bool) -> Result<(Vec<Listed>, bool), String> {
+    let join = values.parse("join", boolean)?;
+    if values.has("replicas") && values.has("peers-dns") {
+        return Err("both replicas and peers_dns are set; set only one".to_owned());
+    }
+    if let Some(listed) = values.optional("replicas", |list| replicas::parse_list(list, Some(tls)))? {
+        return match values.has("group-size") {
+            true => {
+                Err("group_size applies only to peers_dns; remove it, because replicas is set".to_owned())
+            }
+            false => Ok((listed, join)),
+        };
+    }
+    let size = values.parse("group-size", |text| {
+        number(text, 0..=GROUP_SIZE_MAX).map_err(|_| "choose 1, 3 or 5".to_owned())
+    })?;
+    match values.optional("peers-dns", |domain| replicas::of_stateful_set(name, domain, size))? {
+        Some((listed, joins)) => Ok((listed, joins || join)),
+        None => Err("no replicas are listed; set replicas (NAME=HOST,...) or, in a StatefulSet, peers_dns. For a \
+                     single local replica, run `quorate serve` without --config, --name, --join and --group-size"
+            .to_owned()),
+    }
+}
+
+fn http(text: &str) -> Result<Option<String>, String> {
+    match boolean(text) {
+        _ if is_off(text) => Ok(None),
+        _ if text.is_empty() => Err("expected an address or off".to_owned()),
+        Ok(_) => Ok(Some(format!(":{HTTP_PORT}"))),
+        Err(_) => http_address(text).map(Some),
+    }
+}
+
+fn tls(values: &Values) -> Result<Option<TlsFiles>, String> {
+    let client_ca = values.path("tls-client-ca")?;
+    match (
+        values.path("tls-cert")?,
+        values.path("tls-key")?,
+        values.path("tls-ca")?,
+    ) {
         (Some(cert), Some(key), Some(ca)) => Ok(Some(TlsFiles {
             cert,
             key,
@@ -225,29 +217,19 @@ fn tls(
             client_ca,
         })),
         (None, None, None) if client_ca.is_none() => Ok(None),
-        (cert, key, ca) => {
-            let all = [("tls_cert", &cert), ("tls_key", &key), ("tls_ca", &ca)];
-            let missing = all.iter().filter(|(_, path)| path.is_none());
-            let missing: Vec<&str> = missing.map(|(key, _)| *key).collect();
+        _ => {
+            let missing = ["tls-cert", "tls-key", "tls-ca"]
+                .into_iter()
+                .filter(|flag| !values.has(flag));
+            let missing = missing.collect::<Vec<_>>().join(", ").replace('-', "_");
             Err(format!(
-                "TLS is half configured: {} not given; give tls_cert, tls_key and tls_ca together, or no key of TLS",
-                match &missing[..] {
-                    [one] => format!("{one} is"),
-                    several => format!("{} are", several.join(" and ")),
-                }
+                "incomplete TLS settings: {missing} missing; set tls_cert, tls_key and tls_ca together"
             ))
         }
     }
 }
 
-fn number(key: &str, given: Option<u64>, default: u64, min: u64, max: u64) -> Result<u64, String> {
-    match given.unwrap_or(default) {
-        number if (min..=max).contains(&number) => Ok(number),
-        number => Err(format!("{key}: {number} is out of range; give {min} to {max}")),
-    }
-}
-
-/// The host's name up to the first dot.
+/// The host name up to the first dot.
 fn host_name() -> String {
     let system = rustix::system::uname();
     let name = system.nodename().to_string_lossy().into_owned();
@@ -256,280 +238,220 @@ fn host_name() -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args, FromArgMatches};
+
     use super::*;
 
-    fn listing() -> Arguments {
-        Arguments {
-            replicas: Some("a=x,b=y,c=z".to_owned()),
-            ..Arguments::default()
+    const LIST: &str = "--replicas a=x,b=y,c=z";
+
+    /// Settings on the host "a" from flags, variables (`NAME=VALUE` among the flags) and a file.
+    fn merged(line: &str, file: Option<&str>) -> Result<Settings, String> {
+        let (variables, flags): (Vec<_>, Vec<_>) = line
+            .split_whitespace()
+            .partition(|word| word.starts_with("QUORATE_"));
+        let environment = Environment::new(variables.iter().filter_map(|variable| variable.split_once('=')));
+        let command = Values::augment_args(clap::Command::new("serve").no_binary_name(true));
+        let flags = Values::from_arg_matches(&command.try_get_matches_from(flags).unwrap()).unwrap();
+        let file = file.map(|text| file::parse(text, "f")).transpose()?;
+        Settings::merge(flags.or(Values::from_environment(&environment)), file, "a")
+    }
+
+    fn with_list(line: &str) -> Result<Settings, String> {
+        merged(&format!("{LIST} {line}"), None)
+    }
+
+    #[test]
+    fn flags_override_variables_which_override_the_file() {
+        let cases = [
+            ("--name d QUORATE_NAME=c", Some("name = 'b'"), "d"),
+            ("QUORATE_NAME=c", Some("name = 'b'"), "c"),
+            ("QUORATE_NAME=", Some("name = 'b'"), "b"),
+            ("", None, "a"),
+        ];
+        for (line, file, want) in cases {
+            assert_eq!(
+                merged(&format!("{LIST} {line}"), file).unwrap().name,
+                want,
+                "{line}"
+            );
         }
     }
 
     #[test]
-    fn a_flag_goes_before_the_file_and_the_file_before_the_default() {
-        let file = || File {
-            name: Some("b".to_owned()),
-            drain_ms: Some(7),
-            ..File::default()
-        };
-        let flags = Arguments {
-            name: Some("c".to_owned()),
-            ..listing()
-        };
-        let names = |arguments: &Arguments, file| Settings::merge(arguments, file, "a").expect("good").name;
-        assert_eq!(names(&flags, file()), "c");
-        assert_eq!(names(&listing(), file()), "b");
-        assert_eq!(names(&listing(), File::default()), "a");
-        let settings = Settings::merge(&listing(), file(), "a").expect("good");
-        assert_eq!(settings.drain, Duration::from_millis(7));
-        assert_eq!(settings.session_grace, Duration::from_secs(1));
-        assert_eq!(settings.http.as_deref(), Some("0.0.0.0:9091"));
-        let off = Arguments {
-            http: Some("off".to_owned()),
-            ..listing()
-        };
+    fn defaults_are_those_of_the_library() {
+        let settings = with_list("").unwrap();
+        assert_eq!(settings.profile, Profile::default());
+        assert_eq!(settings.leases, LeasePolicy::default());
+        assert_eq!(settings.snapshot, SnapshotEvery::default());
+        assert_eq!(settings.txn_ops_max, quorate::TXN_OPS_MAX);
         assert_eq!(
-            Settings::merge(&off, File::default(), "a").expect("good").http,
-            None
+            (settings.bind, settings.kv_quota_bytes, settings.compaction),
+            (None, None, None)
         );
-        let entries = File {
-            replicas: Some(vec!["a=x".to_owned()]),
-            ..File::default()
-        };
-        let listed = Settings::merge(&Arguments::default(), entries, "a")
-            .expect("good")
-            .replicas;
-        assert_eq!(listed.len(), 1);
+        assert_eq!(settings.data_dir, Path::new("quorate-data"));
     }
 
     #[test]
-    fn no_quota_is_the_default_one() {
-        for (given, want) in [(None, None), (Some(0), None), (Some(1), Some(1))] {
-            let arguments = Arguments {
-                quota_backend_bytes: given,
-                ..listing()
+    fn ordinary_spellings_equal_the_canonical_ones() {
+        let cases = [
+            ("--profile LAN", "--profile lan"),
+            ("--log-format JSON", "--log-format json"),
+            ("--log WARNING", "--log warn"),
+            ("--join", "--join true"),
+            ("QUORATE_JOIN=1", "--join true"),
+            ("--http OFF", "--http off"),
+            ("--http false", "--http off"),
+            ("--http http://localhost", "--http localhost:9091"),
+            ("--quota-backend-bytes 8GiB", "--quota-backend-bytes 8589934592"),
+            ("--drain-ms 1.5s", "--drain-ms 1500"),
+            ("--session-grace-ms 1m", "--session-grace-ms 60000"),
+            ("--lease-orphan-grace 1.5S", "--lease-orphan-grace 1500ms"),
+            ("--lease-ttl-max-s 1m", "--lease-ttl-max-s 60"),
+            ("--auto-compaction-retention 1d", "--auto-compaction-retention 24"),
+            (
+                "--auto-compaction-mode Revision --auto-compaction-retention 1_000",
+                "--auto-compaction-mode revision --auto-compaction-retention 1000",
+            ),
+        ];
+        let default = with_list("").unwrap();
+        for (ordinary, canonical) in cases {
+            let want = with_list(canonical).expect(canonical);
+            assert_ne!(want, default, "{canonical}");
+            assert_eq!(with_list(ordinary), Ok(want), "{ordinary}");
+        }
+        let empty = super::super::table::SETTINGS
+            .iter()
+            .map(|setting| setting.variable() + "= ");
+        assert_eq!(with_list(&empty.collect::<String>()), Ok(default));
+    }
+
+    #[test]
+    fn without_a_cluster_one_replica_runs_on_loopback() {
+        let cases = [
+            ("", "127.0.0.1:2379", "127.0.0.1", "127.0.0.1:9091"),
+            (
+                "--data-dir d --log debug",
+                "127.0.0.1:2379",
+                "127.0.0.1",
+                "127.0.0.1:9091",
+            ),
+            ("--bind 0.0.0.0", "127.0.0.1:2379", "0.0.0.0", ":9091"),
+            ("--bind ::1 --http 80", "[::1]:2379", "[::1]", ":80"),
+        ];
+        for (line, address, bind, http) in cases {
+            let settings = merged(line, None).and_then(Settings::checked).expect(line);
+            let [only] = &settings.replicas[..] else {
+                panic!("{line}: {settings:?}");
             };
-            let settings = Settings::merge(&arguments, File::default(), "a").expect("good");
-            assert_eq!(settings.kv_quota_bytes, want);
+            assert_eq!(
+                (settings.name.as_str(), only.client_address.as_str()),
+                ("local", address)
+            );
+            assert_eq!(
+                (settings.bind.as_deref(), settings.http.as_deref()),
+                (Some(bind), Some(http))
+            );
         }
     }
 
     #[test]
-    fn one_list_counts_and_a_flag_goes_before_the_file() {
-        let text = |text: &str| Some(text.to_owned());
-        let set = |name: &str| Arguments {
-            name: text(name),
-            peers_dns: text("d.svc"),
-            ..Arguments::default()
-        };
-        let file = |replicas: Option<&str>, peers_dns| File {
-            replicas: replicas.map(|entry| vec![entry.to_owned()]),
-            peers_dns,
-            ..File::default()
-        };
-        let sized = |size, arguments| Arguments {
-            group_size: Some(size),
-            ..arguments
-        };
-        let joining = Arguments {
-            join: Some(true),
-            ..listing()
-        };
+    fn which_list_counts() {
         let cases = [
-            ("the set", set("q-2"), File::default(), Ok((3, false))),
+            ("--name q-2 --peers-dns d", None, Ok((3, false))),
+            ("--name q-3 --peers-dns d", None, Ok((4, true))),
+            ("--name q-3 --peers-dns d --group-size 5", None, Ok((5, false))),
             (
-                "a later one of the set",
-                set("q-3"),
-                File::default(),
-                Ok((4, true)),
-            ),
-            ("five", sized(5, set("q-3")), File::default(), Ok((5, false))),
-            (
-                "before a list in the file",
-                set("q-0"),
-                file(Some("a=x"), None),
+                "--name q-0 --peers-dns d",
+                Some("replicas = ['a=x']"),
                 Ok((3, false)),
             ),
+            (LIST, Some("peers_dns = 'd'"), Ok((3, false))),
+            ("--name q-0", Some("peers_dns = 'd'"), Ok((3, false))),
+            ("", Some("replicas = ['a=x,b=y,c=z']"), Ok((3, false))),
+            ("--replicas a=x,b=y --join", None, Ok((2, true))),
             (
-                "before a domain in the file",
-                listing(),
-                file(None, text("d")),
-                Ok((3, false)),
+                "",
+                Some("replicas = ['a=x']\npeers_dns = 'd'"),
+                Err("both replicas and peers_dns"),
             ),
             (
-                "a domain in the file",
-                Arguments::default(),
-                file(None, text("d")),
-                Ok((3, false)),
-            ),
-            ("joins", joining, File::default(), Ok((3, true))),
-            (
-                "both in the file",
-                Arguments::default(),
-                file(Some("a=x"), text("d")),
-                Err("both replicas and peers_dns are given"),
+                "--replicas a=x QUORATE_PEERS_DNS=d",
+                None,
+                Err("both replicas and peers_dns"),
             ),
             (
-                "both as flags",
-                Arguments {
-                    peers_dns: text("d"),
-                    ..listing()
-                },
-                File::default(),
-                Err("both replicas and peers_dns are given"),
+                "--replicas a=x --group-size 3",
+                None,
+                Err("group_size applies only to peers_dns"),
             ),
             (
-                "a size of a list",
-                sized(3, listing()),
-                File::default(),
-                Err("group_size goes with peers_dns"),
+                "--name q-0 --peers-dns d --group-size 4000000000",
+                None,
+                Err("choose 1, 3 or 5"),
             ),
+            ("", Some(""), Err("no replicas are listed")),
+            (
+                "QUORATE_NAME=q-0 QUORATE_PEERS_DNS=",
+                None,
+                Err("no replicas are listed"),
+            ),
+            ("--join", None, Err("no replicas are listed")),
         ];
-        for (case, arguments, file, want) in cases {
-            let got = Settings::merge(&arguments, file, "host-0");
-            match (got, want) {
-                (Ok(settings), Ok(want)) => {
-                    assert_eq!((settings.replicas.len(), settings.joins), want, "{case}")
-                }
-                (Err(why), Err(want)) => assert!(why.contains(want), "{case}: {why}"),
-                (got, _) => panic!("{case}: {got:?}"),
+        for (line, file, want) in cases {
+            match (
+                merged(line, file).map(|settings| (settings.replicas.len(), settings.joins)),
+                want,
+            ) {
+                (Err(why), Err(want)) => assert!(why.contains(want), "{line} {file:?}: {why}"),
+                (got, want) => assert_eq!(got, want.map_err(str::to_owned), "{line} {file:?}"),
             }
         }
     }
 
     #[test]
-    fn tls_is_whole_or_not_there() {
+    fn errors_name_the_origin_and_the_cause() {
+        let huge = format!("--profile {}", "x".repeat(100_000));
         let cases = [
-            ("", Ok(false)),
-            ("cert key ca", Ok(true)),
-            ("cert key ca client", Ok(true)),
-            ("cert", Err("tls_key and tls_ca are not given")),
-            ("cert key", Err("tls_ca is not given")),
-            ("cert ca", Err("tls_key is not given")),
-            ("key ca", Err("tls_cert is not given")),
-            ("ca", Err("tls_cert and tls_key are not given")),
-            ("client", Err("tls_cert and tls_key and tls_ca are not given")),
-            ("cert key client", Err("tls_ca is not given")),
+            (
+                "--profile fast",
+                "",
+                "invalid value \"fast\" for --profile: choose lan, zone or region",
+            ),
+            (
+                "QUORATE_JOIN=maybe",
+                "",
+                "for QUORATE_JOIN: expected true or false",
+            ),
+            (
+                "",
+                "\nlog = 'verbose'",
+                "for log in line 2 of f: choose error, warn",
+            ),
+            (&huge, "", "--profile"),
+            ("--log-format=", "", "choose text or json"),
+            ("--data-dir=", "", "--data-dir: the path is empty"),
+            ("--http=", "", "expected an address or off"),
+            ("--bind 0.0.0.0:2379", "", "without a port"),
+            ("--drain-ms 2h", "", "from 0 to 3600000"),
+            ("", "drain_ms = -1", "expected a duration"),
+            ("--snapshot-every 0", "", "from 10 to"),
+            ("--max-txn-ops 65537", "", "from 1 to 65536"),
+            ("--quota-backend-bytes 18446744073709551615", "", "too large"),
+            ("--lease-orphan-grace 1000", "", "expected a duration"),
+            ("--lease-orphan-grace 799ms", "", "lease.orphan_grace"),
+            ("--lease-ttl-max-s 1", "", "lease.ttl_max_s"),
+            ("--auto-compaction-mode hourly", "", "choose periodic or revision"),
+            (
+                "--tls-cert c",
+                "tls_key = 'k'",
+                "incomplete TLS settings: tls_ca missing",
+            ),
+            ("--tls-client-ca c", "", "tls_cert, tls_key, tls_ca missing"),
         ];
-        for (given, want) in cases {
-            let path = |word: &str| {
-                given
-                    .split(' ')
-                    .any(|one| one == word)
-                    .then(|| PathBuf::from(word))
-            };
-            // Half of it from flags, half from the file.
-            let flags = Arguments {
-                tls_cert: path("cert"),
-                tls_ca: path("ca"),
-                ..listing()
-            };
-            let file = File {
-                tls_key: path("key"),
-                tls_client_ca: path("client"),
-                ..File::default()
-            };
-            let got = Settings::merge(&flags, file, "a").map(|settings| settings.tls.is_some());
-            match want {
-                Ok(is_there) => assert_eq!(got, Ok(is_there), "{given:?}"),
-                Err(words) => assert!(got.expect_err(given).contains(words), "{given:?}"),
-            }
-        }
-    }
-
-    #[test]
-    fn wrong_values_name_their_key() {
-        let huge = "x".repeat(100_000);
-        let text = |text: &str| Some(text.to_owned());
-        let cases = [
-            (Arguments::default(), "no replicas are listed"),
-            (
-                Arguments {
-                    replicas: text(""),
-                    ..listing()
-                },
-                "has no '='",
-            ),
-            (
-                Arguments {
-                    profile: text("LAN"),
-                    ..listing()
-                },
-                "profile: \"LAN\" is no profile",
-            ),
-            (
-                Arguments {
-                    profile: text(&huge),
-                    ..listing()
-                },
-                "profile: ",
-            ),
-            (
-                Arguments {
-                    log_format: text(&huge),
-                    ..listing()
-                },
-                "log_format: ",
-            ),
-            (
-                Arguments {
-                    log_format: text(""),
-                    ..listing()
-                },
-                "log_format: ",
-            ),
-            (
-                Arguments {
-                    drain_ms: Some(u64::MAX),
-                    ..listing()
-                },
-                "drain_ms: 18446744073709551615 is out of range",
-            ),
-            (
-                Arguments {
-                    session_grace_ms: Some(MS_MAX + 1),
-                    ..listing()
-                },
-                "session_grace_ms: ",
-            ),
-            (
-                Arguments {
-                    auto_compaction_retention: text("soon"),
-                    ..listing()
-                },
-                "auto_compaction_retention: \"soon\" is no time",
-            ),
-            (
-                Arguments {
-                    snapshot_every: Some(0),
-                    ..listing()
-                },
-                "snapshot_every: 0 is out of range; give 10",
-            ),
-            (
-                Arguments {
-                    quota_backend_bytes: Some(u64::MAX),
-                    ..listing()
-                },
-                "quota_backend_bytes: 18446744073709551615 is out of range",
-            ),
-            (
-                Arguments {
-                    max_txn_ops: Some(0),
-                    ..listing()
-                },
-                "max_txn_ops: 0 is out of range",
-            ),
-            (
-                Arguments {
-                    max_txn_ops: Some(65_537),
-                    ..listing()
-                },
-                "max_txn_ops: 65537 is out of range",
-            ),
-        ];
-        for (arguments, want) in cases {
-            let why = Settings::merge(&arguments, File::default(), "a").expect_err(want);
+        for (line, file, want) in cases {
+            let why = merged(&format!("{LIST} {line}"), Some(file))
+                .and_then(Settings::checked)
+                .expect_err(want);
             assert!(
                 why.contains(want) && why.len() < 300 && !why.contains('\n'),
                 "{why}"

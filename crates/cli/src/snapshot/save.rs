@@ -1,7 +1,7 @@
-//! `quorate snapshot save`: from the leader into a file that is either whole and durable or not there.
+//! `quorate snapshot save`: saves a backup from the leader. A file is either complete and durable, or absent.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,13 +11,20 @@ use tokio::time::Instant;
 
 use super::view::{View, bytes};
 use crate::connect::Connection;
-use crate::exit::Failure;
+use crate::exit::{Failure, chain};
 use crate::output::note;
 
-/// A backup that takes longer says how far it is, this often.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(path: &Path, force: bool, connection: &Connection) -> Result<(), Failure> {
+    if path.as_os_str() == "-" {
+        if io::stdout().is_terminal() {
+            return Err(Failure::Usage(
+                "standard output is a terminal; redirect it, or name a file".to_owned(),
+            ));
+        }
+        return connection.run(async |client, _| stream(client).await).await;
+    }
     check_free(path, force)?;
     let client = connection.client()?;
     let saved = save(&client, path, force).await;
@@ -30,11 +37,14 @@ async fn save(client: &Client, path: &Path, force: bool) -> Result<BackupContent
     // The cluster first: without one, no file is touched.
     let mut saving = client.snapshots().save().await?;
     let temporary = Temporary::at(path)?;
-    let written = receive(&mut saving, &temporary).await?;
-    let contents = inspect(&temporary.path).map_err(|error| super::failure(&error))?;
+    let failed = |error| cannot("write", &temporary.path, &error);
+    let mut file = File::create(&temporary.path).map_err(failed)?;
+    let written = receive(&mut saving, &mut file, failed).await?;
+    file.sync_all().map_err(failed)?;
+    let contents = inspect(&temporary.path).map_err(|error| Failure::Failed(chain(&error)))?;
     if !is_announced(&contents, saving.summary()) || contents.bytes != written {
         return Err(Failure::Failed(
-            "the backup that came is not the one that was announced; run it again".to_owned(),
+            "the received backup does not match the leader's summary; run the command again".to_owned(),
         ));
     }
     check_free(path, force)?;
@@ -42,25 +52,41 @@ async fn save(client: &Client, path: &Path, force: bool) -> Result<BackupContent
     Ok(contents)
 }
 
-/// Writes what comes, durably; gives its size.
-async fn receive(saving: &mut Saving, temporary: &Temporary) -> Result<u64, Failure> {
-    let failed = |error| cannot("write", &temporary.path, &error);
-    let mut file = File::create(&temporary.path).map_err(failed)?;
+/// Streams the backup without a temporary copy, so that this works in a pod with little memory and no writable directory.
+async fn stream(client: &Client) -> Result<(), Failure> {
+    let mut saving = client.snapshots().save().await?;
+    // Unlike for other commands, a closed pipe is an error: the backup is incomplete.
+    let failed = |error| Failure::Failed(format!("cannot write the backup to standard output: {error}"));
+    let written = receive(&mut saving, &mut io::stdout(), failed).await?;
+    note(&format!(
+        "saved {} at revision {}",
+        bytes(written),
+        saving.summary().revision
+    ));
+    Ok(())
+}
+
+/// Writes the backup to `output`, and returns its size.
+async fn receive(
+    saving: &mut Saving,
+    output: &mut impl Write,
+    failed: impl Fn(io::Error) -> Failure,
+) -> Result<u64, Failure> {
     let mut written = 0;
-    let mut told = Instant::now();
+    let mut reported = Instant::now();
     while let Some(chunk) = saving.chunk().await? {
-        file.write_all(&chunk).map_err(failed)?;
+        output.write_all(&chunk).map_err(&failed)?;
         written += chunk.len() as u64;
-        if told.elapsed() >= TELL_EVERY {
-            told = Instant::now();
+        if reported.elapsed() >= PROGRESS_EVERY {
+            reported = Instant::now();
             note(&format!(
-                "{} so far, of a state with {} in its rows",
+                "received {}; the state has {}",
                 bytes(written),
                 bytes(saving.summary().row_bytes)
             ));
         }
     }
-    file.sync_all().map_err(failed)?;
+    output.flush().map_err(failed)?;
     Ok(written)
 }
 
@@ -71,7 +97,7 @@ fn is_announced(contents: &BackupContents, summary: &v1::SnapshotSummary) -> boo
         && contents.digest.to_be_bytes() == *summary.state_digest
 }
 
-/// A file beside the one that is wanted; gone when this is, unless it was installed.
+/// A file next to the target, removed on drop unless it was renamed.
 struct Temporary {
     path: PathBuf,
 }
@@ -95,7 +121,7 @@ impl Temporary {
         };
         fs::rename(&self.path, path)
             .and_then(|()| File::open(directory)?.sync_all())
-            .map_err(|error| cannot("put in place", path, &error))
+            .map_err(|error| cannot("create", path, &error))
     }
 }
 
@@ -111,7 +137,7 @@ fn check_free(path: &Path, force: bool) -> Result<(), Failure> {
     let shown = path.display();
     if path.file_name().is_none() || path.is_dir() {
         return Err(Failure::Failed(format!(
-            "{shown} is no name for a file; name one in a directory that exists"
+            "{shown} is not a file name; name a file in an existing directory"
         )));
     }
     if !force && path.symlink_metadata().is_ok() {

@@ -1,16 +1,15 @@
-//! Backups and restored replicas, for people and as JSON.
+//! Formats backups and restored replicas as text and as JSON.
 
 use std::path::Path;
 
+use bytesize::ByteSize;
 use quorate::MemberName;
 use quorate::backup::{BackupContents, Restored};
 use serde::Serialize;
 
+use crate::output::table::pairs;
 use crate::output::text::plain;
 use crate::output::time::utc;
-
-/// Where the second column begins.
-const INDENT: usize = 16;
 
 /// A backup, as JSON.
 #[derive(Debug, Serialize)]
@@ -88,7 +87,7 @@ impl View {
             ("file", format!("{}, {}", self.file, bytes(self.bytes))),
             (
                 "checksums",
-                format!("all right (format {}, crc32 {})", self.format, self.crc32),
+                format!("valid (format {}, crc32 {})", self.format, self.crc32),
             ),
             (
                 "cluster",
@@ -115,15 +114,14 @@ impl View {
             (
                 "rows",
                 format!(
-                    "{} with {}, {} changes of history",
+                    "{} ({}), {} changes in history",
                     self.rows,
                     bytes(self.row_bytes),
                     self.history_changes
                 ),
             ),
         ];
-        let line = |(label, text): (&str, String)| format!("{label:<INDENT$}{}\n", plain(&text));
-        lines.into_iter().map(line).collect()
+        pairs(&lines)
     }
 }
 
@@ -157,21 +155,16 @@ impl RestoredView {
 
     pub(super) fn show(&self) -> String {
         let line = format!(
-            "{} is replica {} (node {}) of the new cluster {}, at revision {}; restore the others of the list, then start all",
+            "{} is replica {} (node {}) of the new cluster {}, at revision {}; restore the other replicas, then start them all",
             self.data_dir, self.name, self.node_id, self.cluster_id, self.revision
         );
         plain(&line) + "\n"
     }
 }
 
-/// A number of bytes for people.
+/// A size with a decimal unit.
 pub(super) fn bytes(bytes: u64) -> String {
-    match bytes {
-        0..10_000 => format!("{bytes} bytes"),
-        10_000..10_000_000 => format!("{} kB", bytes / 1_000),
-        10_000_000..10_000_000_000 => format!("{} MB", bytes / 1_000_000),
-        _ => format!("{} GB", bytes / 1_000_000_000),
-    }
+    ByteSize(bytes).display().si().to_string()
 }
 
 #[cfg(test)]
@@ -223,10 +216,10 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_for_people() {
+    fn a_backup_as_text() {
         let want = "\
-file            x\\u{1b}.snap, 12 MB
-checksums       all right (format 1, crc32 0000000f)
+file            x\\u{1b}.snap, 12.3 MB
+checksums       valid (format 1, crc32 0000000f)
 cluster         0000000000000000000000000000000c of a, b
 release         0.1.0\\u{1b}
 log             up to index 57 of term 3
@@ -237,7 +230,7 @@ state digest    0000000000000000000000000000000d
 content digest  0000000000000000000000000000000e
 catalog         1 databases, 2 collections, 3 partitions, 4 aliases
 workers         5 sessions, 6 writing clients
-rows            8 with 9000 bytes, 10 changes of history
+rows            8 (9.0 kB), 10 changes in history
 ";
         let view = View::of(Path::new("x\u{1b}.snap"), &contents());
         assert_eq!(view.show(), want);
@@ -258,20 +251,5 @@ rows            8 with 9000 bytes, 10 changes of history
         );
         let view = View::of(Path::new("x.snap"), &contents());
         assert_eq!(json_line(&view).unwrap(), want);
-    }
-
-    #[test]
-    fn bytes_for_people() {
-        let cases = [
-            (0, "0 bytes"),
-            (9_999, "9999 bytes"),
-            (10_000, "10 kB"),
-            (9_999_999, "9999 kB"),
-            (10_000_000, "10 MB"),
-            (u64::MAX, "18446744073 GB"),
-        ];
-        for (given, want) in cases {
-            assert_eq!(bytes(given), want);
-        }
     }
 }

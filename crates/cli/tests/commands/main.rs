@@ -6,6 +6,7 @@
 mod catalog;
 mod house;
 mod index;
+mod input;
 mod leader;
 mod listing;
 mod load;

@@ -37,7 +37,7 @@ async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() 
     let saved = house.json(&["snapshot", "save", text(&good)]);
     assert_eq!(saved["bytes"], fs::metadata(&good).unwrap().len());
     let page = house.works(&["snapshot", "save", text(&good), "--force"]);
-    assert!(page.contains("checksums") && page.contains("all right"), "{page}");
+    assert!(page.contains("checksums") && page.contains("valid"), "{page}");
     fs::create_dir(place("directory")).unwrap();
     fs::create_dir(place("blocked.tmp")).unwrap();
     let before = names(room.path());
@@ -47,7 +47,7 @@ async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() 
             "good.snap",
             "exists; name another file, or replace it with --force",
         ),
-        ("a directory", "directory", "is no name for a file"),
+        ("a directory", "directory", "is not a file name"),
         ("no such directory", "none/file", "cannot write"),
         ("its temporary name is taken", "blocked", "cannot write"),
     ];
@@ -115,7 +115,7 @@ async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() 
         (
             "no list",
             restore(text(&good), text(&target), "a", ""),
-            "has no '='",
+            "the list is empty",
         ),
         (
             "two",
@@ -149,6 +149,49 @@ async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() 
         "{said:?}"
     );
     say(&arguments).assert_failed(1, &arguments);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dash_is_standard_input_or_output() {
+    let house = House::of(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (backup, target) = (directory.path().join("backup"), directory.path().join("data"));
+    let mut save = house.command(&["snapshot", "save", "-"]);
+    save.current_dir(directory.path())
+        .stdout(fs::File::create(&backup).unwrap());
+    let saved = run(save);
+    assert!(saved.code == Some(0) && saved.err.contains("saved "), "{saved:?}");
+
+    let piped = |arguments: &[&str], temporary: &Path| {
+        let mut command = quorate(arguments);
+        command
+            .stdin(fs::File::open(&backup).unwrap())
+            .env("TMPDIR", temporary);
+        run(command)
+    };
+    let found = piped(&["snapshot", "inspect", "-", "-o", "json"], directory.path());
+    let found: Value = serde_json::from_str(&found.out).unwrap();
+    assert_eq!(found["bytes"], fs::metadata(&backup).unwrap().len());
+    let restored = piped(
+        &restore("-", text(&target), "b", LIST),
+        &directory.path().join("missing"),
+    );
+    assert!(restored.out.contains("is replica b (node 2)"), "{restored:?}");
+    assert_eq!(
+        names(directory.path()),
+        ["backup", "data"],
+        "no temporary file is left"
+    );
+
+    let empty = say(&["snapshot", "inspect", "-"]);
+    empty.assert_failed(1, &[]);
+    assert!(empty.err.contains("standard input"), "{empty:?}");
+
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut save = house.command(&["snapshot", "save", "-"]);
+    save.stdout(writer);
+    run(save).assert_failed(1, &["a backup into a closed pipe"]);
 }
 
 fn restore<'a>(file: &'a str, data_dir: &'a str, name: &'a str, list: &'a str) -> [&'a str; 9] {
@@ -222,7 +265,7 @@ fn what_cannot_be_recovered_is_told() {
             "no list",
             recover(text(&none), &[force, "--replicas", "a"]),
             2,
-            "has no '='",
+            "the '=' is missing",
         ),
     ];
     for (case, arguments, code, want) in cases {

@@ -131,11 +131,11 @@ fn wrong_files_are_one_line_and_exit_code_2() {
     let serve: Vec<(Vec<&str>, &str)> = vec![
         (
             vec!["--tls-cert", cert],
-            "half configured: tls_key and tls_ca are not given; give",
+            "incomplete TLS settings: tls_key, tls_ca missing; set",
         ),
         (
             vec!["--tls-client-ca", ca],
-            "half configured: tls_cert and tls_key and tls_ca are",
+            "incomplete TLS settings: tls_cert, tls_key, tls_ca missing",
         ),
         (
             all(missing, key, ca),
@@ -147,13 +147,13 @@ fn wrong_files_are_one_line_and_exit_code_2() {
         ),
         (all(cert, key, missing), "CA /nowhere/file.pem cannot be read"),
         (all(cert, key, "/"), "CA / is not a file"),
-        (all(shown(&empty), key, ca), "empty is empty; name a PEM file"),
+        (all(shown(&empty), key, ca), "empty is empty; use a PEM file"),
         (all(shown(&garbage), key, ca), "garbage holds no certificate"),
         (all(cert, shown(&garbage), ca), "garbage holds no private key"),
-        (all(cert, shown(&other.key), ca), "is not that of the certificate"),
+        (all(cert, shown(&other.key), ca), "does not match the certificate"),
         (
             all(cert, key, shown(&other.ca)),
-            "would be refused by the other replicas",
+            "would be rejected by the other replicas",
         ),
         (
             all(shown(&late.cert), shown(&late.key), ca),
@@ -161,11 +161,11 @@ fn wrong_files_are_one_line_and_exit_code_2() {
         ),
         (
             all(shown(&elsewhere.cert), shown(&elsewhere.key), ca),
-            "dials this replica as \"127.0.0.1\"; let it name that host",
+            "for the host \"127.0.0.1\"; reissue it",
         ),
         (
             [all(cert, key, ca), vec!["--tls-client-ca", missing]].concat(),
-            "clients' CA /nowhere/file.pem cannot be read",
+            "client CA /nowhere/file.pem cannot be read",
         ),
     ];
     let data = directory.path().join("data");
@@ -188,13 +188,10 @@ fn wrong_files_are_one_line_and_exit_code_2() {
     let status: Vec<(Vec<&str>, &str)> = vec![
         (
             vec!["--tls-cert", cert],
-            "half configured: --tls-key is not given; give",
+            "incomplete TLS settings: --tls-key is missing; use",
         ),
-        (vec!["--tls-key", key], "--tls-cert is not given"),
-        (
-            vec!["--tls-cert", cert, "--tls-key", key],
-            "--tls-ca is not given",
-        ),
+        (vec!["--tls-key", key], "--tls-cert is missing"),
+        (vec!["--tls-cert", cert, "--tls-key", key], "--tls-ca is missing"),
         (
             vec!["--tls-ca", missing],
             "--tls-ca: the TLS CA /nowhere/file.pem cannot be read",

@@ -27,7 +27,8 @@ impl Fleet {
     pub fn start(flags: &[&str]) -> Self {
         let temporary = tempfile::tempdir().unwrap();
         let mut child = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(["dev", "--plain"])
+            // Tests run in parallel, so they must not compete for port 2379.
+            .args(["dev", "--plain", "--port", "0"])
             .args(flags)
             .env("TMPDIR", temporary.path())
             .stdin(Stdio::piped())

@@ -14,6 +14,7 @@ fn quit_leaves_no_process_and_no_directory() {
         "status page http://127.0.0.1:",
         "leader ",
         "demo catalog: database demo with 3 collections",
+        "etcd endpoints 127.0.0.1:",
         "quorate status --seeds 127.0.0.1:",
     ] {
         assert!(text.contains(want), "{want} is missing in\n{text}");

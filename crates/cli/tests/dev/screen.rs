@@ -47,7 +47,7 @@ impl Screen {
         .unwrap();
         let io = || Stdio::from(terminal.try_clone().unwrap());
         let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .arg("dev")
+            .args(["dev", "--port", "0"])
             .args(flags)
             .env("TMPDIR", temporary.path())
             .env("TERM", "xterm-256color")

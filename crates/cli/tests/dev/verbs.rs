@@ -89,7 +89,7 @@ fn what_cannot_be_done_is_told_and_ends_nothing() {
         ("explode", "\"explode\" is no command; there are: kill"),
         ("kill", "kill whom?"),
         ("kill z", "there is no replica \"z\"; there are a"),
-        ("start a", "replica a runs already"),
+        ("start a", "replica a is already running"),
         ("transfer", "leadership was not handed over"),
         ("help", "kill|pause|resume|stop|start"),
     ];
@@ -102,7 +102,7 @@ fn what_cannot_be_done_is_told_and_ends_nothing() {
     fleet.say("kill leader");
     fleet.until("nobody leads at the moment");
     fleet.say("resume a");
-    fleet.until("replica a does not run");
+    fleet.until("replica a is not running");
     fleet.say("quit");
     fleet.ends_clean();
 }

@@ -21,14 +21,14 @@ fn wrong_flags_end_with_2_and_say_what_is_right() {
     std::fs::write(foreign.path().join("thesis.tex"), "").unwrap();
     let foreign = foreign.path().to_str().unwrap();
     let cases: [(&[&str], &str); 6] = [
-        (&["--replicas", "2"], "a group has 1, 3 or 5 replicas"),
+        (&["--replicas", "2"], "a cluster has 1, 3 or 5 replicas"),
         (&["--profile", "moon"], "choose lan, zone or region"),
         (&["--workers", "many"], "invalid value 'many'"),
         (&["--keep", "--dir", "x"], "cannot be used with"),
         (&["--nonsense"], "unexpected argument"),
         (
             &["--plain", "--dir", foreign],
-            "is not empty and holds no cluster",
+            "is not empty and was not created by quorate dev",
         ),
     ];
     for (flags, want) in cases {
@@ -36,6 +36,18 @@ fn wrong_flags_end_with_2_and_say_what_is_right() {
         assert_eq!(code, Some(2), "{flags:?}: {error}");
         assert!(error.contains(want), "{flags:?}: {error}");
     }
+}
+
+#[test]
+fn a_port_in_use_ends_with_1() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port().to_string();
+    let (code, error) = run(&["--plain", "--port", &port]);
+    assert_eq!(code, Some(1), "{error}");
+    assert!(
+        error.contains(&format!("cannot listen on port {port}")),
+        "{error}"
+    );
 }
 
 #[test]

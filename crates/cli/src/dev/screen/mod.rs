@@ -102,7 +102,7 @@ fn leader(state: &State) -> Line {
             let (tone, silent) = if answers {
                 (Tone::Good, "")
             } else {
-                (Tone::Warn, " does not answer")
+                (Tone::Warn, " does not respond")
             };
             Line::of(tone, format!("leader {}{silent}", state.name(leader.node))).then(
                 Tone::Plain,
@@ -116,18 +116,18 @@ fn leader(state: &State) -> Line {
             let since: Moment = since.unwrap_or(state.setting.began);
             Line::of(
                 Tone::Bad,
-                format!("nobody leads for {}", short(state.now.since(since))),
+                format!("no leader for {}", short(state.now.since(since))),
             )
         }
     }
 }
 
-/// As many seeds as fit whole: a client needs one.
+/// As many endpoints as fit; a client needs only one.
 fn seeds(state: &State, width: usize) -> Line {
     let mut text = String::new();
     for replica in &state.replicas {
         let next = &replica.place.client_address;
-        if "seeds ".len() + text.len() + next.len() + 1 > width {
+        if "etcd endpoints ".len() + text.len() + next.len() + 1 > width {
             break;
         }
         if !text.is_empty() {
@@ -135,7 +135,7 @@ fn seeds(state: &State, width: usize) -> Line {
         }
         text.push_str(next);
     }
-    Line::of(Tone::Dim, "seeds ").then(Tone::Plain, text)
+    Line::of(Tone::Dim, "etcd endpoints ").then(Tone::Plain, text)
 }
 
 fn selected(state: &State) -> Option<Line> {
@@ -196,7 +196,7 @@ fn load(state: &State) -> Vec<Line> {
         )
         .then(quiet_tone, quiet);
     let reads = Line::of(Tone::Dim, "READS    ")
-        .then(Tone::Plain, format!("answered {}", count(load.reads)))
+        .then(Tone::Plain, format!("completed {}", count(load.reads)))
         .then(
             failed(load.reads_failed),
             format!("  failed {}", count(load.reads_failed)),

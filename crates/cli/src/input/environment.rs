@@ -1,0 +1,126 @@
+//! The `QUORATE_*` environment variables.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+
+const PREFIX: &str = "QUORATE_";
+/// A name within this edit distance of a known one is taken for a typo.
+const TYPO_DISTANCE_MAX: usize = 2;
+
+/// The variables that are set. An empty one counts as unset: Helm and Compose write one for a value that is missing.
+#[derive(Debug, Default)]
+pub(crate) struct Environment(BTreeMap<String, OsString>);
+
+/// A variable that Quorate does not read.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Unknown {
+    pub(crate) name: String,
+    /// The known variable that was probably meant.
+    pub(crate) similar: Option<String>,
+}
+
+impl std::fmt::Display for Unknown {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ignoring the unknown environment variable {}", self.name)?;
+        match &self.similar {
+            Some(similar) => write!(f, "; did you mean {similar}?"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Environment {
+    pub(crate) fn new(
+        variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
+    ) -> Self {
+        let ours = variables.into_iter().filter_map(|(name, value)| {
+            let (name, value) = (name.into().into_string().ok()?, value.into());
+            let is_set = !value.as_encoded_bytes().trim_ascii().is_empty();
+            (is_set && name.to_ascii_uppercase().starts_with(PREFIX)).then_some((name, value))
+        });
+        Self(ours.collect())
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&OsStr> {
+        self.0.get(name).map(OsString::as_os_str)
+    }
+
+    /// The variables that are neither `known` nor injected by Kubernetes.
+    pub(crate) fn unknown(&self, known: &[String]) -> Vec<Unknown> {
+        let unknown = self
+            .0
+            .iter()
+            .filter(|(name, value)| !known.contains(name) && !is_service_link(name, value));
+        let describe = |(name, _): (&String, _)| Unknown {
+            name: name.clone(),
+            similar: similar(&name.to_ascii_uppercase(), known.iter().cloned()),
+        };
+        unknown.map(describe).collect()
+    }
+}
+
+/// The known name closest to `name`, if `name` looks like a typo of it.
+pub(crate) fn similar(name: &str, known: impl Iterator<Item = String>) -> Option<String> {
+    let distances = known
+        .filter(|known| known.len().abs_diff(name.len()) <= TYPO_DISTANCE_MAX)
+        .map(|known| (strsim::osa_distance(name, &known), known));
+    let (distance, closest) = distances.min()?;
+    (distance <= TYPO_DISTANCE_MAX).then_some(closest)
+}
+
+/// Whether Kubernetes sets this variable for a service whose name starts with "quorate".
+fn is_service_link(name: &str, value: &OsStr) -> bool {
+    let words: Vec<&str> = name.split('_').collect();
+    match words[..] {
+        [.., "SERVICE", "HOST"] => true,
+        [.., "PORT", _, "TCP" | "UDP" | "SCTP"] => true,
+        [.., "PORT", _, "TCP" | "UDP" | "SCTP", "ADDR" | "PORT" | "PROTO"] => true,
+        _ if name.contains("_SERVICE_PORT") => true,
+        [.., "PORT"] => value.to_string_lossy().contains("p://"),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_variables_are_reported_unless_kubernetes_set_them() {
+        let known = ["QUORATE_DATA_DIR".to_owned(), "QUORATE_NAME".to_owned()];
+        // The outer `None` means no warning, the inner one no suggestion.
+        let cases = [
+            ("QUORATE_NAME", "a", None),
+            ("OTHER_NAME", "a", None),
+            ("QUORATE_TYPO", "", None),
+            ("QUORATE_DATADIR", "d", Some(Some("QUORATE_DATA_DIR"))),
+            ("quorate_name", "a", Some(Some("QUORATE_NAME"))),
+            ("QUORATE_PORT", "2379", Some(None)),
+            ("QUORATE_PORT", "tcp://10.0.0.1:2379", None),
+            ("QUORATE_SERVICE_HOST", "10.0.0.1", None),
+            ("QUORATE_SERVICE_PORT", "2379", None),
+            ("QUORATE_PEERS_SERVICE_PORT_CLIENTS", "2379", None),
+            ("QUORATE_PORT_2379_TCP", "tcp://10.0.0.1:2379", None),
+            ("QUORATE_PEERS_PORT_2379_TCP_PORT", "2379", None),
+            ("QUORATE_PORT_2379_TCP_ADDR", "10.0.0.1", None),
+        ];
+        for (name, value, want) in cases {
+            let unknown = Environment::new([(name, value)]).unknown(&known);
+            assert_eq!(
+                unknown.first().map(|unknown| unknown.similar.as_deref()),
+                want,
+                "{name}={value}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_empty_variable_is_unset() {
+        for (value, want) in [("", None), (" \r", None), ("a", Some(OsStr::new("a")))] {
+            assert_eq!(
+                Environment::new([("QUORATE_NAME", value)]).get("QUORATE_NAME"),
+                want
+            );
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! The configuration reference, from the table of settings.
+
+use super::{code, header, row};
+use crate::serve::table::SETTINGS;
+
+pub(super) fn page() -> String {
+    let mut table = header(&["Key, flag and variable", "Default", "Description"]);
+    for setting in SETTINGS {
+        let names = format!(
+            "`{}`<br>`--{}`<br>`{}`",
+            setting.key(),
+            setting.flag,
+            setting.variable()
+        );
+        table += &row(&[&names, &code(setting.default), &format!("{}.", setting.help)]);
+    }
+    include_str!("configuration.txt").replace("{settings}\n", &table)
+}

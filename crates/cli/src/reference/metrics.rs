@@ -1,0 +1,103 @@
+//! The metrics reference, from `/metrics` of a running leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate::Coordinator;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::{code, header, row};
+use crate::serve::parse_list;
+
+const INTRODUCTION: &str = "\
+# Metrics
+
+Each replica serves these metrics in the OpenMetrics text format at `/metrics` on its HTTP port, 9091 by default.
+A histogram has the usual `_bucket`, `_sum` and `_count` series. The `peer` label is the name of another replica.
+
+";
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) async fn page() -> String {
+    let directory = tempfile::tempdir().unwrap();
+    let ports = quorate_local::free_ports(9).unwrap();
+    let entry =
+        |(name, ports): (&str, &[u16])| format!("{name}=127.0.0.1:{}/{}/{},", ports[0], ports[1], ports[2]);
+    let list: String = ["a", "b", "c"]
+        .into_iter()
+        .zip(ports.chunks(3))
+        .map(entry)
+        .collect();
+    let list = parse_list(&list, None).unwrap();
+    let mut replicas = Vec::new();
+    for name in ["a", "b", "c"] {
+        let builder = Coordinator::builder().name(name).replicas(list.clone());
+        let builder = builder
+            .data_dir(directory.path().join(name))
+            .bind("127.0.0.1")
+            .http("127.0.0.1:0");
+        replicas.push(Box::pin(builder.start()).await.unwrap());
+    }
+    let table = timeout(TIMEOUT, complete_table(&replicas)).await;
+    for replica in replicas {
+        Box::pin(replica.shutdown()).await;
+    }
+    INTRODUCTION.to_owned() + &table.expect("a leader has a sample of every metric")
+}
+
+/// Labels are known only from samples, and some metrics have samples only on a leader that has reached its peers.
+async fn complete_table(replicas: &[Coordinator]) -> String {
+    loop {
+        for replica in replicas {
+            let mut stream = TcpStream::connect(replica.http_address().unwrap()).await.unwrap();
+            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            if let Some(table) = table(response.split_once("\r\n\r\n").unwrap().1) {
+                return table;
+            }
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// `None` if a metric has no sample.
+fn table(text: &str) -> Option<String> {
+    let mut rows = BTreeSet::new();
+    for family in text.split("# HELP ").skip(1) {
+        let mut lines = family.lines();
+        let (name, help) = lines.next()?.split_once(' ')?;
+        let kind = lines.next()?.rsplit(' ').next()?;
+        let samples: Vec<&str> = lines.filter(|line| !line.starts_with('#')).collect();
+        samples.first()?;
+        let suffix = if kind == "counter" { "_total" } else { "" };
+        rows.insert(row(&[
+            &format!("`{name}{suffix}`"),
+            kind,
+            &labels(&samples),
+            help,
+        ]));
+    }
+    Some(header(&["Metric", "Type", "Labels", "Description"]) + &String::from_iter(rows))
+}
+
+fn labels(samples: &[&str]) -> String {
+    let mut labels: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let sets = samples
+        .iter()
+        .filter_map(|sample| Some(sample.split_once('{')?.1.split_once('}')?.0));
+    for (name, value) in sets
+        .flat_map(|set| set.split(','))
+        .filter_map(|label| label.split_once('='))
+    {
+        labels.entry(name).or_default().insert(value.trim_matches('"'));
+    }
+    labels.remove("le");
+    let describe = |(name, values)| match name {
+        "peer" => "`peer`".to_owned(),
+        _ => format!("`{name}`: {}", code(values)),
+    };
+    labels.into_iter().map(describe).collect::<Vec<_>>().join("; ")
+}

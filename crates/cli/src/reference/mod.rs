@@ -1,0 +1,65 @@
+//! Generates the pages in docs/reference, and fails when one is out of date. `QUORATE_UPDATE_DOCS=1` rewrites them.
+
+mod cli;
+mod configuration;
+mod metrics;
+
+use std::path::Path;
+
+const UPDATE: &str = "QUORATE_UPDATE_DOCS=1 cargo test -p quorate-cli --lib reference";
+
+fn check(name: &str, page: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../docs/reference")
+        .join(name);
+    let page = format!("<!-- Generated; do not edit. To update: {UPDATE} -->\n{page}");
+    if std::env::var_os("QUORATE_UPDATE_DOCS").is_some_and(|value| value == "1") {
+        std::fs::write(&path, &page).unwrap();
+    }
+    let stored = std::fs::read_to_string(&path).unwrap_or_default();
+    let difference = stored
+        .lines()
+        .zip(page.lines())
+        .find(|(stored, generated)| stored != generated);
+    assert!(
+        stored == page,
+        "docs/reference/{name} is out of date; run {UPDATE}\n{difference:#?}"
+    );
+}
+
+/// One row of a Markdown table.
+fn row(cells: &[&str]) -> String {
+    let cell = |text: &&str| {
+        text.split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ")
+            .replace('|', "\\|")
+    };
+    format!("| {} |\n", cells.iter().map(cell).collect::<Vec<_>>().join(" | "))
+}
+
+/// The first two lines of a Markdown table.
+fn header(titles: &[&str]) -> String {
+    row(titles) + &row(&vec!["---"; titles.len()])
+}
+
+/// Words as inline code, separated by commas.
+fn code(words: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
+    let words = words.into_iter().map(|word| format!("`{word}`"));
+    words.collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn cli_page_is_up_to_date() {
+    check("cli.md", &cli::page());
+}
+
+#[test]
+fn configuration_page_is_up_to_date() {
+    check("configuration.md", &configuration::page());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metrics_page_is_up_to_date() {
+    check("metrics.md", &metrics::page().await);
+}

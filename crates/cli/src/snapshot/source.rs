@@ -1,0 +1,60 @@
+//! The backup that a command reads: a file, or standard input.
+
+use std::io::{self, IsTerminal};
+use std::path::Path;
+
+use quorate::backup::BackupError;
+use tempfile::NamedTempFile;
+
+use crate::exit::{Failure, chain};
+
+pub(super) enum Source<'a> {
+    File(&'a Path),
+    /// A copy of standard input, because a backup is read more than once.
+    Stdin(NamedTempFile),
+}
+
+impl<'a> Source<'a> {
+    /// `-` is standard input. Its copy goes next to `data_dir` if the temporary directory is read-only, as in a pod.
+    pub(super) fn open(path: &'a Path, data_dir: Option<&Path>) -> Result<Self, Failure> {
+        if path.as_os_str() != "-" {
+            return Ok(Self::File(path));
+        }
+        if io::stdin().is_terminal() {
+            return Err(Failure::Usage(
+                "standard input is a terminal; pipe a backup in, or name a file".to_owned(),
+            ));
+        }
+        let copy = NamedTempFile::new().or_else(|error| {
+            data_dir
+                .and_then(Path::parent)
+                .map_or(Err(error), NamedTempFile::new_in)
+        });
+        let copy =
+            copy.and_then(|mut copy| io::copy(&mut io::stdin().lock(), copy.as_file_mut()).map(|_| copy));
+        copy.map(Self::Stdin).map_err(|error| {
+            Failure::Failed(format!(
+                "cannot copy standard input to a temporary file: {error}; set TMPDIR to a writable directory"
+            ))
+        })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        match self {
+            Self::File(path) => path,
+            Self::Stdin(copy) => copy.path(),
+        }
+    }
+
+    /// The command's error for a failure to read or restore this backup.
+    pub(super) fn failure(&self, error: &BackupError) -> Failure {
+        let line = match self {
+            Self::File(_) => chain(error),
+            Self::Stdin(copy) => chain(error).replace(&copy.path().display().to_string(), "standard input"),
+        };
+        match error {
+            BackupError::List(_) => Failure::Usage(line),
+            _ => Failure::Failed(line),
+        }
+    }
+}

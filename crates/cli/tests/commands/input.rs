@@ -1,0 +1,126 @@
+//! Ordinary spellings of flags and variables, and the commands that describe the program itself.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::house::{House, Said, quorate, run};
+
+fn with_variables(line: &str, variables: &[(&str, &str)]) -> Said {
+    let mut command = quorate(&line.split(' ').collect::<Vec<_>>());
+    command.envs(variables.iter().copied());
+    run(command)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spellings_of_the_connection_flags_give_the_same_result() {
+    let house = House::of(1).await;
+    let want = house.works(&["catalog", "database", "list", "--output", "json"]);
+    let seed = house.cluster.seeds().remove(0);
+    let url = format!("http://{seed}/,");
+    let cases: [(String, &[(&str, &str)]); 5] = [
+        (format!("--endpoints {url} -o json"), &[]),
+        (format!("--endpoints={seed} --seeds {url} -w JSON"), &[]),
+        (
+            format!("--seeds {seed} --write-out=json"),
+            &[("QUORATE_SEEDS", "")],
+        ),
+        (
+            "-ojson".to_owned(),
+            &[
+                ("QUORATE_SEEDS", &url),
+                ("QUORATE_TLS_CA", ""),
+                ("QUORATE_TLS_KEY", ""),
+            ],
+        ),
+        (
+            "-ojson".to_owned(),
+            &[("QUORATE_ENDPOINTS", &url), ("QUORATE_SEEDS", "")],
+        ),
+    ];
+    for (flags, variables) in cases {
+        let said = with_variables(
+            &format!("catalog database list --deadline-ms 1m {flags}"),
+            variables,
+        );
+        assert_eq!(
+            (said.out.as_str(), said.err.as_str()),
+            (want.as_str(), ""),
+            "{flags} {variables:?}"
+        );
+    }
+}
+
+#[test]
+fn config_check_rejects_what_serve_rejects() {
+    let home = tempfile::tempdir().unwrap();
+    let write = |more: &str| {
+        let text = format!("name = 'a'\nreplicas = ['a=127.0.0.1,b=127.0.0.2,c=127.0.0.3']\n{more}");
+        fs::write(home.path().join("q.toml"), text).unwrap();
+    };
+    let home = ("HOME", home.path().to_str().unwrap());
+    let cases = [
+        ("log = 'verbose'", ("QUORATE_LOG", ""), "for log in line 3"),
+        (
+            "bind = '127.0.0.1:2379'",
+            ("QUORATE_LOG", ""),
+            "for bind in line 3",
+        ),
+        (
+            "http = '127.0.0.1:http'",
+            ("QUORATE_LOG", ""),
+            "for http in line 3",
+        ),
+        ("", ("QUORATE_PROFILE", "fast"), "for QUORATE_PROFILE"),
+    ];
+    for (more, variable, want) in cases {
+        write(more);
+        let checked = with_variables("config --check ~/q.toml", &[home, variable]);
+        checked.assert_failed(2, &[more]);
+        assert!(checked.err.contains(want), "{checked:?}");
+        let served = with_variables("serve --config ~/q.toml", &[home, variable]);
+        assert_eq!((served.code, served.err), (checked.code, checked.err));
+    }
+    write("");
+    let checked = with_variables(
+        "config --check ~/q.toml --name b",
+        &[home, ("QUORATE_DATADIR", "d")],
+    );
+    assert!(checked.out.ends_with("is valid: replica b of 3\n"), "{checked:?}");
+    assert!(
+        checked
+            .err
+            .contains("QUORATE_DATADIR; did you mean QUORATE_DATA_DIR?"),
+        "{checked:?}"
+    );
+}
+
+#[test]
+fn help_version_completions_and_man_pages() {
+    let cases = [
+        ("--help", "replaces etcd under Milvus"),
+        ("help", "serves etcd's API"),
+        ("help snapshot save", "Usage: quorate snapshot save"),
+        (
+            "version",
+            concat!("quorate ", env!("CARGO_PKG_VERSION"), " (commit "),
+        ),
+        ("completions bash", "--quota-backend-bytes"),
+        ("completions ZSH", "#compdef quorate"),
+        ("completions fish", "complete -c quorate"),
+        ("man", ".TH quorate 1"),
+    ];
+    for (line, want) in cases {
+        let said = with_variables(line, &[]);
+        assert!(
+            said.code == Some(0) && said.out.contains(want),
+            "{line}: {said:?}"
+        );
+    }
+    let version: Value = serde_json::from_str(&with_variables("version -o json", &[]).out).unwrap();
+    assert_eq!(version["version"], env!("CARGO_PKG_VERSION"));
+    let directory = tempfile::tempdir().unwrap();
+    run(quorate(&["man", "--dir", directory.path().to_str().unwrap()]));
+    let page = fs::read_to_string(directory.path().join("quorate-snapshot-save.1")).unwrap();
+    assert!(page.contains("QUORATE_SEEDS"), "{page}");
+}
