@@ -145,7 +145,7 @@ fn as_others_see_it(
         cert: cert.path.clone(),
         subject: own.facts.subject.clone(),
         by,
-        cause: Box::new(cause),
+        cause: Box::new(brief(cause)),
     };
     let Some((first, below)) = split(own) else {
         return Ok(());
@@ -160,6 +160,17 @@ fn as_others_see_it(
         verified.map_err(|cause| refused(format!("for the host {host:?}; {}", fix(&cause, ca)), cause))?;
     }
     Ok(())
+}
+
+/// Drops the list of supported algorithms from an error, which is a kilobyte of hex.
+#[allow(deprecated, reason = "the variant without that list is deprecated")]
+fn brief(cause: rustls::Error) -> rustls::Error {
+    match cause {
+        rustls::Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext { .. }) => {
+            CertificateError::UnsupportedSignatureAlgorithm.into()
+        }
+        cause => cause,
+    }
 }
 
 /// How to reissue a certificate that failed verification.
