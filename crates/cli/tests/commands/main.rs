@@ -8,6 +8,7 @@ mod catalog;
 mod dev;
 mod house;
 mod index;
+mod input;
 mod leader;
 mod listing;
 mod load;
