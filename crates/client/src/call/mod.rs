@@ -41,7 +41,7 @@ const SLACK: Duration = Duration::from_millis(100);
 pub(crate) type Attempt<A> = BoxFuture<'static, Result<Response<A>, Status>>;
 
 /// A response of any message type. Erasing the type lets all unary calls share one compiled retry loop.
-pub(crate) type Decoded = Box<dyn Any + Send>;
+pub(crate) type Decoded = Box<dyn Any + Send + Sync>;
 pub(crate) type Decode = fn(Bytes) -> Result<Decoded, DecodeError>;
 
 pub(crate) fn decode<A: Message + Default + 'static>(response: Bytes) -> Result<Decoded, DecodeError> {
