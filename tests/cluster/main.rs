@@ -10,6 +10,7 @@ mod disaster;
 mod heir;
 mod hostile;
 mod hostile_etcd;
+mod large_responses;
 mod leases;
 mod locks;
 mod members;

@@ -1,6 +1,6 @@
 //! `KV`: keys and their values. What the calls mean stands with the transactions of the machine.
 //!
-//! A transaction that only reads is proposed like any other, so it costs an entry of the log; etcd reads at the replica.
+//! A transaction that only reads is served like a range, without an entry in the log.
 
 use quorate_api::etcdserverpb::kv_server;
 use quorate_api::etcdserverpb::{
@@ -103,8 +103,22 @@ impl<N: Node> kv_server::Kv for Kv<N> {
     async fn txn(&self, request: Request<TxnRequest>) -> Answer<TxnResponse> {
         let deadline = deadline::of(request.metadata());
         let shown = Credentials::of(request.metadata());
+        let is_serializable = convert::is_serializable(request.get_ref());
         let command = convert::txn(request.into_inner(), self.txn_ops_max).map_err(error::invalid)?;
-        let reply = self.transact(&shown, command, deadline).await?;
+        let reply = match &command {
+            Command::Kv(txn) if txn.is_read_only() => {
+                let image = self.image(is_serializable, deadline).await?;
+                let need = KvNeed::Txn(txn);
+                let image = self
+                    .guard
+                    .read(&self.node, image, &shown, &need, deadline)
+                    .await?;
+                image
+                    .kv_read_txn(txn)
+                    .map_err(|refusal| error::refused(&refusal))?
+            }
+            _ => self.transact(&shown, command, deadline).await?,
+        };
         Ok(Response::new(answer::txn(&self.node.stamp(), reply)))
     }
 

@@ -244,3 +244,31 @@ async fn a_cluster_with_members_of_an_earlier_release_is_not_capable() {
         error(Code::FailedPrecondition, "etcdserver: not capable")
     );
 }
+
+#[tokio::test]
+async fn a_transaction_that_only_reads_is_no_entry_of_the_log() {
+    let kv = service();
+    wrote(&kv, "a", "1").await;
+    let position = kv.node.image().position();
+    let request = |success| TxnRequest {
+        compare: vec![is_absent("b")],
+        success,
+        failure: vec![get("b")],
+    };
+    let read_only = request(vec![get("a"), txn(&["a"], vec![], vec![get("a")])]);
+    let response = kv
+        .txn(Request::new(read_only))
+        .await
+        .expect("a response")
+        .into_inner();
+    assert_eq!(
+        (response.header, response.succeeded, response.responses.len()),
+        (header(2), true, 2)
+    );
+    assert_eq!(kv.node.image().position(), position);
+
+    // Its write is in a nested branch that is not taken.
+    let may_write = request(vec![txn(&["a"], vec![put("c")], vec![])]);
+    kv.txn(Request::new(may_write)).await.expect("a response");
+    assert!(kv.node.image().position() > position);
+}

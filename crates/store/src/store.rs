@@ -19,7 +19,7 @@ pub mod limits {
     /// magnitude, small enough that a length read from a damaged disk cannot ask for all memory.
     pub const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
     /// Largest record of a snapshot, bytes.
-    pub const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
+    pub const RECORD_BYTES_MAX: usize = quorate_types::limits::SNAPSHOT_RECORD_BYTES_MAX;
     /// Largest encoded membership, bytes: nine members with the longest names and addresses need 8 KiB.
     pub const MEMBERSHIP_BYTES_MAX: usize = 48 * 1024;
     /// Memberships that the store remembers; the oldest is forgotten.

@@ -15,6 +15,8 @@ pub const COMMAND_BYTES_MAX: usize = 1_572_864;
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 65_536;
 /// Largest gRPC message between replicas, bytes: several commands travel in one.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Largest record in a snapshot or backup file, bytes. A larger one is written in parts.
+pub const SNAPSHOT_RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Entries that one append message carries at most, bytes, unless a single entry is larger.
 pub const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Proposals that wait for their outcome at one replica; more are refused as overloaded.

@@ -144,6 +144,7 @@ mod tests {
 
     fn reply(revision: u64, results: Vec<(u64, KvResultKind)>) -> KvReply {
         KvReply {
+            rows_omitted: false,
             revision: Revision(revision),
             result: outcome(true, results),
         }

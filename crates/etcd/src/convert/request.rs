@@ -77,6 +77,13 @@ pub(crate) fn txn(request: TxnRequest, ops_max: usize) -> Result<Command, Invali
     Ok(Command::Kv(take_txn(request)?))
 }
 
+/// Whether a transaction has ranges and all of them accept a stale state. Compares alone never do.
+pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
+    let mut ops = request.success.iter().chain(&request.failure).peekable();
+    ops.peek().is_some()
+        && ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
+}
+
 /// A compaction. Room is freed at once, so there is nothing more to wait for when it shall be physical.
 pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, Invalid> {
     match u64::try_from(request.revision) {

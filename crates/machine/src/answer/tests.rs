@@ -120,6 +120,7 @@ fn kv_reply() -> KvReply {
         count: 3,
     };
     KvReply {
+        rows_omitted: false,
         revision: Revision(4),
         result: KvTxnResult {
             succeeded: true,

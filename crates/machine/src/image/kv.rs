@@ -6,9 +6,11 @@ use bytes::Bytes;
 use quorate_types::Revision;
 
 use super::Image;
-use crate::domain::kv::{KvRange, KvRanged};
+use crate::command::Command;
+use crate::domain::kv::{self, KvRange, KvRanged, KvReply, KvTxn};
 use crate::keyspace::{ChangeSet, Compacted};
 use crate::refusal::{KvAuthRule, Refusal};
+use crate::reply::{Outcome, Reply};
 use crate::user::{KvAuth, KvCaller, KvHash, KvLease, KvLeases, KvNeed};
 
 impl Image {
@@ -18,6 +20,27 @@ impl Image {
     /// A refusal when the revision is compacted or a future one.
     pub fn kv_range(&self, range: &KvRange) -> Result<KvRanged, Refusal> {
         self.state.user.range(range)
+    }
+
+    /// Evaluates a transaction that [only reads](KvTxn::is_read_only). The caller checks permissions.
+    ///
+    /// # Errors
+    /// A refusal when a range's revision is compacted or a future one.
+    pub fn kv_read_txn(&self, txn: &KvTxn) -> Result<KvReply, Refusal> {
+        kv::read(&self.state.user, txn)
+    }
+
+    /// The outcome of `command` with the rows that were [too large to cache](KvReply::rows_omitted). `None` when this state has not
+    /// applied the command, or has compacted its revision since.
+    #[must_use]
+    pub fn complete(&self, command: &Command, outcome: Outcome) -> Option<Outcome> {
+        match (command, outcome) {
+            (Command::By(_, command), outcome) => self.complete(command, outcome),
+            (Command::Kv(txn), Ok(Reply::Kv(reply))) if reply.rows_omitted => {
+                Some(Ok(Reply::Kv(kv::rebuild(&self.state.user, txn, reply)?)))
+            }
+            (_, outcome) => Some(outcome),
+        }
     }
 
     /// Begins the hash of the keys as they stood at `revision`; 0 stands for the present one.

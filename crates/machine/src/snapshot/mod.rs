@@ -2,11 +2,13 @@
 //!
 //! Promises: a stream that was cut, reordered, damaged or put together from two is refused; what is restored has the digest
 //! of what was written. Each record is an envelope with one protobuf message, and bounded: many small things share a
-//! record, and large ones are spread over several; only a single row can be larger than [`RECORD_BYTES`]. Left out on
+//! record, and large ones are spread over several; only a single row or cached result can be larger than [`RECORD_BYTES`], and
+//! [`parts`] splits what a file cannot hold. Left out on
 //! purpose: files, framing, positions of Raft.
 //!
 //! Order: header; rows; changes; clients; answers; retired clients; trailer.
 
+mod parts;
 mod read;
 mod record;
 mod write;

@@ -9,6 +9,7 @@ use quorate_format::v1;
 use quorate_format::v1::snapshot_record::Record;
 use quorate_types::{ClientId, Index, LogTime, Revision};
 
+use super::parts::Parts;
 use super::record::{Sum, change_from_format};
 use crate::audit::{self, Damage};
 use crate::clients::Clients;
@@ -90,21 +91,34 @@ pub(crate) fn read<E>(
     trust: Trust,
 ) -> Result<State, RestoreError<E>> {
     let mut reader = Reader::default();
+    let mut parts = Parts::default();
     for record in records {
-        let bytes = record.map_err(RestoreError::Source)?;
+        let mut bytes = record.map_err(RestoreError::Source)?;
         let place = reader.sum.records;
         let malformed = |what| RestoreError::Malformed { record: place, what };
         if reader.trailer.is_some() {
             return Err(malformed("come after the trailer"));
         }
-        let record: v1::SnapshotRecord =
-            envelope::open(&bytes).map_err(|source| RestoreError::Unreadable {
+        let open = |bytes: &Bytes| {
+            let unreadable = |source| RestoreError::Unreadable {
                 record: place,
                 source,
-            })?;
-        let record = record
-            .record
-            .ok_or(malformed("a kind that this build does not know"))?;
+            };
+            let opened: v1::SnapshotRecord = envelope::open(bytes).map_err(unreadable)?;
+            opened
+                .record
+                .ok_or(malformed("a kind that this build does not know"))
+        };
+        let mut record = open(&bytes)?;
+        if let Record::Part(part) = &record {
+            let Some(whole) = parts.add(part) else {
+                continue;
+            };
+            bytes = whole;
+            record = open(&bytes)?;
+        } else if parts.is_incomplete() {
+            return Err(malformed("parts without a last one"));
+        }
         let is_trailer = matches!(record, Record::Trailer(_));
         reader.take(record).map_err(malformed)?;
         if !is_trailer {
@@ -153,8 +167,8 @@ impl Reader {
             Record::Answers(_) => 5,
             Record::Retired(_) => 6,
             Record::Trailer(_) => 7,
-            // Whoever reads a backup takes it off before; here it never belongs.
-            Record::Backup(_) => 0,
+            // The callers remove a backup's header and join parts.
+            Record::Backup(_) | Record::Part(_) => 0,
         };
         if kind < self.kind || (kind == 1) != self.header.is_none() {
             return Err("a kind that does not belong there");
@@ -185,7 +199,7 @@ impl Reader {
                 self.trailer = Some(trailer);
                 Ok(())
             }
-            Record::Backup(_) => Err("a kind that does not belong there"),
+            Record::Backup(_) | Record::Part(_) => Err("a kind that does not belong there"),
         }
     }
 

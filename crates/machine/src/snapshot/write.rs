@@ -12,8 +12,8 @@ use quorate_format::v1::snapshot_record::Record;
 use quorate_format::{envelope, v1};
 use quorate_types::{ClientId, Revision};
 
-use super::RECORD_BYTES;
 use super::record::{Sum, change_to_format};
+use super::{RECORD_BYTES, parts};
 use crate::clients::Clients;
 use crate::digest;
 use crate::entry::client_bytes;
@@ -50,6 +50,7 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         sum: Sum::default(),
         digest: digest::state(state),
     }
+    .flat_map(parts::split)
 }
 
 fn header(state: &State, keyspaces: Vec<v1::SnapshotKeyspace>) -> Record {

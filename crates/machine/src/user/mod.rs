@@ -22,7 +22,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_types::Revision;
 
-use crate::domain::kv::{KvRange, KvRanged};
 use crate::keyspace::{Change, ChangeSet, Compacted, History, Keyspace, KeyspaceTag, Row, Whole, Written};
 use crate::refusal::Refusal;
 use lease::Leases;
@@ -36,6 +35,7 @@ pub use auth::{
 pub use lease::{KvGrant, KvLease, KvLeaseNews, KvLeases};
 
 pub use hash::KvHash;
+pub(crate) use range::Overlay;
 
 /// Revision of a keyspace that was never written.
 const FIRST: Revision = Revision(1);
@@ -157,12 +157,6 @@ impl User {
             return Err(Refusal::KvCompacted { floor });
         }
         Ok(())
-    }
-
-    /// Answers a range.
-    pub(crate) fn range(&self, range: &KvRange) -> Result<KvRanged, Refusal> {
-        self.check_revision(range.revision)?;
-        Ok(range::answer(self, range))
     }
 
     /// The hash of the keys as they stood at `revision`; 0 stands for the present one.
@@ -337,7 +331,7 @@ impl User {
     }
 }
 
-/// What a range covers: see [`KvRange::range_end`]. `None` is an empty range.
+/// What a range covers: see [`crate::KvRange::range_end`]. `None` is an empty range.
 pub(crate) fn bounds<'a>(key: &'a [u8], range_end: &'a [u8]) -> Option<(Bound<&'a [u8]>, Bound<&'a [u8]>)> {
     match range_end {
         [] => Some((Bound::Included(key), Bound::Included(key))),

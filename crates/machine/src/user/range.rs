@@ -5,22 +5,63 @@
 //! many rows are collected as are given, and one more. Pure.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_types::Revision;
 
-use super::User;
+use super::{User, bounds};
 use crate::domain::kv::{KeyRow, KvOrder, KvRange, KvRanged, KvTarget};
 use crate::keyspace::Row;
+use crate::refusal::Refusal;
 
-/// Answers a range at a revision that can be read.
-pub(super) fn answer(user: &User, range: &KvRange) -> KvRanged {
-    let present = user.revision().0;
-    if range.revision == 0 || range.revision == present {
-        pick(range, user.present(&range.key, &range.range_end))
-    } else {
-        let revision = quorate_types::Revision(range.revision);
-        pick(range, user.past(&range.key, &range.range_end, revision))
+/// Keys that a transaction has written so far; `None` where it deleted one.
+pub(crate) type Overlay<'a> = BTreeMap<&'a Bytes, Option<&'a Arc<Row>>>;
+
+impl User {
+    /// The result of a range.
+    pub(crate) fn range(&self, range: &KvRange) -> Result<KvRanged, Refusal> {
+        self.check_revision(range.revision)?;
+        Ok(pick(range, self.rows_of(range)))
+    }
+
+    /// All rows that a range covers at its revision, which must be readable.
+    pub(crate) fn rows_of<'a>(
+        &'a self,
+        range: &'a KvRange,
+    ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> {
+        let (key, end) = (&range.key, &range.range_end);
+        let is_present = range.revision == 0 || range.revision == self.revision().0;
+        let present = is_present.then(|| self.present(key, end));
+        let past = (!is_present).then(|| self.past(key, end, Revision(range.revision)));
+        present.into_iter().flatten().chain(past.into_iter().flatten())
+    }
+
+    /// The result that a range had in a transaction that began at revision `base` and had `written` these keys.
+    pub(crate) fn range_within_txn(
+        &self,
+        range: &KvRange,
+        base: Revision,
+        written: &Overlay<'_>,
+    ) -> Result<KvRanged, Refusal> {
+        if range.revision != 0 {
+            return self.range(range);
+        }
+        self.check_revision(base.0)?;
+        let (key, end) = (&range.key, &range.range_end);
+        let untouched = self
+            .past(key, end, base)
+            .filter(|(key, _)| !written.contains_key(key));
+        let covered = bounds(key, end);
+        let is_covered =
+            |key: &[u8]| covered.is_some_and(|covered| RangeBounds::<[u8]>::contains(&covered, key));
+        let put = written.iter().filter_map(|(key, row)| Some((*key, (*row)?)));
+        let mut rows: Vec<_> = untouched.chain(put.filter(|(key, _)| is_covered(key))).collect();
+        // Two sorted runs, which this sort merges in linear time.
+        rows.sort_by_key(|(key, _)| *key);
+        Ok(pick(range, rows.into_iter()))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The keyspace and its versions, read at every revision.
 
 use super::*;
+use crate::domain::kv::KvRange;
 
 fn put(user: &mut User, key: &'static str, value: &'static str) {
     let written = Written {

@@ -4,12 +4,14 @@ use std::fmt::Write;
 use std::fs;
 use std::sync::Once;
 
+use bytes::Bytes;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use quorate_machine::{
-    Command, CreateCollection, DataType, DefaultValue, FEATURE_LEVEL_MAX, Field, Machine, Schema,
+    Command, CreateCollection, DataType, DefaultValue, FEATURE_LEVEL_MAX, Field, KvOp, KvPut, KvRange, KvTxn,
+    Machine, RequestId, Schema,
 };
-use quorate_types::Index;
+use quorate_types::{ClientId, Index};
 
 use super::{hex, path};
 use crate::laws::generate::{Step, entries, log};
@@ -27,7 +29,7 @@ pub(crate) fn once() {
 
 fn record(level: u32) {
     let mut text =
-        format!("# Digest after the entry, and the entry. Recorded at feature level {level}; see main.rs.\n");
+        format!("# Digest after the entry, and the entry. Recorded at feature level {level}; see mod.rs.\n");
     let mut machine = Machine::genesis();
     for (index, entry) in entries(&steps()).iter().enumerate() {
         machine.apply(Index(index as u64), entry).unwrap();
@@ -53,7 +55,58 @@ fn steps() -> Vec<Step> {
     while steps.len() < 400 {
         steps.extend(log().new_tree(&mut runner).unwrap().current());
     }
+    // Before random commands can turn authentication on.
+    steps.splice(1..1, results_around_the_bound());
     steps
+}
+
+/// Results just below and just above what is cached whole.
+fn results_around_the_bound() -> Vec<Step> {
+    let (client, key) = (ClientId(9), Bytes::from("bound"));
+    let txn = |success| {
+        Command::Kv(KvTxn {
+            success,
+            ..KvTxn::default()
+        })
+    };
+    // With its key and overhead the row counts 1,024 bytes.
+    let put = KvPut {
+        key: key.clone(),
+        value: vec![b'v'; 955].into(),
+        ..KvPut::default()
+    };
+    let ranges = |count| {
+        txn(vec![
+            KvOp::Range(KvRange {
+                key: key.clone(),
+                ..KvRange::default()
+            });
+            count
+        ])
+    };
+    let commands = [
+        (
+            None,
+            Command::RaiseFeatureLevel {
+                level: FEATURE_LEVEL_MAX,
+            },
+        ),
+        (None, Command::RegisterClient { client }),
+        (None, txn(vec![KvOp::Put(put)])),
+        (Some(1), ranges(64)),
+        (Some(2), ranges(65)),
+        (Some(3), txn(Vec::new())),
+    ];
+    let step = |(sequence, command): (Option<u64>, Command)| Step {
+        stamp_ms: 1,
+        request: sequence.map(|sequence| RequestId {
+            client,
+            sequence,
+            floor: sequence,
+        }),
+        command,
+    };
+    commands.map(step).into()
 }
 
 fn every_type() -> Command {

@@ -3,6 +3,7 @@
 
 pub(crate) mod generate;
 mod generate_kv;
+mod large_results;
 mod naive;
 mod naive_catalog;
 mod naive_kv;

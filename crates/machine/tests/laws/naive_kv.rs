@@ -99,6 +99,7 @@ impl NaiveKv {
             self.after.push(going_on.keys);
         }
         Ok(Reply::Kv(KvReply {
+            rows_omitted: false,
             revision: Revision(self.revision()),
             result,
         }))

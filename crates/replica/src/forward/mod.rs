@@ -34,7 +34,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use quorate_host::{Clock, entropy};
-use quorate_machine::{Command, Image, Outcome, Refusal, RequestId};
+use quorate_machine::{Command, Image, Outcome, Refusal, Reply, RequestId};
 use quorate_store::Store;
 use quorate_types::{ClientId, Index, Member, NodeId};
 use tokio::sync::{Mutex, watch};
@@ -209,7 +209,10 @@ impl Forwarder {
                 .drive(command, Some(&number), ready.take(), &mut open, deadline)
                 .await
             {
-                Next::Answer { index, outcome } => return self.show(index, outcome, &number, deadline).await,
+                Next::Answer { index, outcome } => {
+                    let outcome = self.await_applied(index, outcome, &number, deadline).await?;
+                    return Ok((self.complete(command, outcome, index)?, index));
+                }
                 Next::GiveUp(why) => return Err(why),
                 Next::Renumber | Next::Again => {
                     self.numbers.forgotten(&number);
@@ -355,14 +358,24 @@ impl Forwarder {
         }
     }
 
-    /// Waits until the write can be seen here, and finds its outcome when that was too large to travel.
-    async fn show(
+    /// Fills in the rows that the state machine left out of a large result. Only this replica pays for them.
+    fn complete(&self, command: &Command, outcome: Outcome, index: Index) -> Result<Outcome, Unavailable> {
+        // While an image exists, each write copies what it changes, so small results take none.
+        if !matches!(&outcome, Ok(Reply::Kv(reply)) if reply.rows_omitted) {
+            return Ok(outcome);
+        }
+        let whole = self.published.image_with(index).complete(command, outcome);
+        whole.ok_or(Unavailable::OutcomeUnknown)
+    }
+
+    /// Waits until this replica has applied the write, and looks its outcome up if that was too large to travel.
+    async fn await_applied(
         &self,
         index: Index,
         outcome: Option<Outcome>,
         number: &Number,
         deadline: Instant,
-    ) -> Result<(Outcome, Index), Unavailable> {
+    ) -> Result<Outcome, Unavailable> {
         tokio::select! {
             biased;
             () = self.published.reached(index) => {}
@@ -373,8 +386,6 @@ impl Forwarder {
         let RequestId { client, sequence, .. } = number.request();
         let outcome = outcome.or_else(|| self.published.image().remembered(client, sequence));
         // Without one, the client was evicted while its number was open.
-        outcome
-            .map(|outcome| (outcome, index))
-            .ok_or(Unavailable::OutcomeUnknown)
+        outcome.ok_or(Unavailable::OutcomeUnknown)
     }
 }

@@ -92,11 +92,18 @@ fn transactions_on_etcds_keys() {
             succeeded: true,
             results: kinds.map(result).to_vec(),
         }),
+        rows_omitted: false,
     };
     pin(
         &reply,
         "0108051273080112230805121f0a190a016b12140a017610021803200228feffffffffffffffff0110011809122108051a1d080112190a016b12140a017610021803200228feffffffffffffffff0112210805221d080112190a016b12140a017610021803200228feffffffffffffffff01120408052a00",
     );
+    let omitted = KvReply {
+        revision: 5,
+        result: None,
+        rows_omitted: true,
+    };
+    pin(&omitted, "0108051801");
     pin(&CompactKv { revision: 300 }, "0108ac02");
     let granted = GrantKvLease { lease: -2, ttl_s: 60 };
     pin(&granted, "0108feffffffffffffffff01103c");

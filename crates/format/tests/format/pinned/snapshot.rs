@@ -115,4 +115,9 @@ fn snapshot_records() {
         Record::Backup(backup),
         "0142170a10bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb1203302e31",
     );
+    let part = SnapshotPart {
+        data: vec![0xee].into(),
+        is_last: true,
+    };
+    pin(Record::Part(part), "014a050a01ee1001");
 }

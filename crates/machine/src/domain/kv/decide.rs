@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::budget::Budget;
 use super::{
-    KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRelation, KvReply, KvResult, KvResultKind, KvTxn,
-    KvTxnResult,
+    KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRanged, KvRelation, KvReply, KvResult,
+    KvResultKind, KvTxn, KvTxnResult,
 };
 use crate::keyspace::{Row, Written};
 use crate::refusal::Refusal;
@@ -17,14 +18,27 @@ use crate::user::User;
 
 /// Runs a transaction.
 pub(crate) fn run(txn: &mut Txn<'_>, command: &KvTxn) -> Result<Reply, Refusal> {
+    let mut budget = Budget::at(txn.head.feature_level);
     let user = txn.user();
     let path = choose(user, command);
     check(user, &path)?;
-    let result = execute(user, path)?;
+    let result = execute(user, path, &mut budget)?;
     Ok(Reply::Kv(KvReply {
         revision: user.revision(),
         result,
+        rows_omitted: budget.is_exceeded(),
     }))
+}
+
+/// Evaluates a transaction on a copy of the keyspace, which costs the same whatever its size.
+pub(crate) fn read(user: &User, command: &KvTxn) -> Result<KvReply, Refusal> {
+    let path = choose(user, command);
+    check(user, &path)?;
+    Ok(KvReply {
+        revision: user.revision(),
+        result: execute(&mut user.clone(), path, &mut Budget::Unlimited)?,
+        rows_omitted: false,
+    })
 }
 
 /// Forgets history.
@@ -110,14 +124,17 @@ fn check_put(user: &User, put: &KvPut) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn execute(user: &mut User, path: Path<'_>) -> Result<KvTxnResult, Refusal> {
+fn execute(user: &mut User, path: Path<'_>, budget: &mut Budget) -> Result<KvTxnResult, Refusal> {
     let mut results = Vec::with_capacity(path.steps.len());
     for step in path.steps {
         let kind = match step {
-            Step::Txn(nested) => KvResultKind::Txn(execute(user, nested)?),
-            Step::Op(KvOp::Range(range)) => KvResultKind::Range(user.range(range)?),
-            Step::Op(KvOp::Put(put)) => execute_put(user, put),
-            Step::Op(KvOp::Delete(delete)) => execute_delete(user, delete),
+            Step::Txn(nested) => KvResultKind::Txn(execute(user, nested, budget)?),
+            Step::Op(KvOp::Range(range)) => KvResultKind::Range(match budget.admits(user.rows_of(range)) {
+                true => user.range(range)?,
+                false => KvRanged::default(),
+            }),
+            Step::Op(KvOp::Put(put)) => execute_put(user, put, budget),
+            Step::Op(KvOp::Delete(delete)) => execute_delete(user, delete, budget),
             Step::Op(KvOp::Txn(_)) => continue,
         };
         results.push(KvResult {
@@ -131,7 +148,7 @@ fn execute(user: &mut User, path: Path<'_>) -> Result<KvTxnResult, Refusal> {
     })
 }
 
-fn execute_put(user: &mut User, put: &KvPut) -> KvResultKind {
+fn execute_put(user: &mut User, put: &KvPut, budget: &mut Budget) -> KvResultKind {
     let kept = |ignore: bool| ignore.then(|| user.get(&put.key)).flatten();
     // Copies, since a command is a part of what came over the network with many others, and a key may stay for years.
     let written = Written {
@@ -140,7 +157,8 @@ fn execute_put(user: &mut User, put: &KvPut) -> KvResultKind {
         lease: kept(put.ignore_lease).map_or(put.lease, |row| row.lease),
     };
     let key = Bytes::copy_from_slice(&put.key);
-    let before = user.put(key, written).filter(|_| put.prev_kv);
+    let before = user.put(key, written);
+    let before = before.filter(|row| put.prev_kv && budget.admits([(&put.key, row)]));
     KvResultKind::Put {
         before: before.map(|row| KeyRow {
             key: put.key.clone(),
@@ -149,7 +167,7 @@ fn execute_put(user: &mut User, put: &KvPut) -> KvResultKind {
     }
 }
 
-fn execute_delete(user: &mut User, delete: &KvDelete) -> KvResultKind {
+fn execute_delete(user: &mut User, delete: &KvDelete, budget: &mut Budget) -> KvResultKind {
     let doomed: Vec<(Bytes, Arc<Row>)> = user
         .present(&delete.key, &delete.range_end)
         .map(|(key, row)| (key.clone(), Arc::clone(row)))
@@ -158,10 +176,11 @@ fn execute_delete(user: &mut User, delete: &KvDelete) -> KvResultKind {
         user.delete(key.clone());
     }
     let deleted = doomed.len() as u64;
+    let keeps_rows = delete.prev_kv && budget.admits(doomed.iter().map(|(key, row)| (key, row)));
     let before = doomed.into_iter().map(|(key, row)| KeyRow { key, row });
     KvResultKind::Delete {
         deleted,
-        before: before.filter(|_| delete.prev_kv).collect(),
+        before: before.filter(|_| keeps_rows).collect(),
     }
 }
 

@@ -3,12 +3,14 @@
 //! Promises: as etcd: the compares of a transaction, and of those nested in it, are judged on the state before it; everything is
 //! checked before anything is written; the operations of the chosen branch run in their order, each seeing the writes of
 //! those before it; all writes are one revision. Left out on purpose: what a request may look like at all (how many
-//! operations, no key twice), which is checked where requests come in, and reads without writes, which are no command.
+//! operations, no key twice), which is checked where requests come in.
 
 mod auth;
 mod auth_wire;
+mod budget;
 mod decide;
 mod lease;
+mod rebuild;
 mod wire;
 
 use std::sync::Arc;
@@ -20,8 +22,9 @@ use crate::keyspace::Row;
 
 pub(crate) use auth::{admit, change as change_auth};
 pub(crate) use auth_wire::{auth_from_wire, auth_to_wire};
-pub(crate) use decide::{compact, run};
+pub(crate) use decide::{compact, read, run};
 pub(crate) use lease::{expire, grant, revoke};
+pub(crate) use rebuild::rebuild;
 pub(crate) use wire::{reply_from_wire, reply_to_wire, txn_from_wire, txn_to_wire};
 
 /// How deep transactions may be nested; deeper ones are refused when they are read back, so whoever takes requests must
@@ -40,6 +43,16 @@ pub struct KvTxn {
 }
 
 impl KvTxn {
+    /// Whether neither branch writes, so that [`crate::Image::kv_read_txn`] can serve it without the log.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.success.iter().chain(&self.failure).all(|op| match op {
+            KvOp::Range(_) => true,
+            KvOp::Txn(txn) => txn.is_read_only(),
+            KvOp::Put(_) | KvOp::Delete(_) => false,
+        })
+    }
+
     /// Whether one of its branches puts a key.
     pub(crate) fn puts(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
@@ -183,6 +196,8 @@ pub struct KvReply {
     pub revision: Revision,
     /// Of the outermost one.
     pub result: KvTxnResult,
+    /// Ranges and previous values are incomplete; [`crate::Image::complete`] fills them in.
+    pub rows_omitted: bool,
 }
 
 /// What one of the nested transactions came to.

@@ -165,6 +165,7 @@ pub(crate) fn reply_to_wire(reply: KvReply) -> v1::KvReply {
     v1::KvReply {
         revision: reply.revision.0,
         result: Some(result_to_wire(reply.result)),
+        rows_omitted: reply.rows_omitted,
     }
 }
 
@@ -205,6 +206,7 @@ pub(crate) fn reply_from_wire(reply: v1::KvReply) -> Option<KvReply> {
     Some(KvReply {
         revision: Revision(reply.revision),
         result: result_from_wire(reply.result?)?,
+        rows_omitted: reply.rows_omitted,
     })
 }
 

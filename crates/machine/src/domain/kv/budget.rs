@@ -1,0 +1,44 @@
+//! How many rows the result of a transaction may hold. Every replica builds that result and caches it for retries.
+//!
+//! The constants decide what is cached, so changing one needs a new feature level.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::feature;
+use crate::keyspace::Row;
+
+const RESULT_BYTES_MAX: usize = 64 * 1024;
+/// Added for each row, so that the number of rows that a replica scans is bounded too.
+const ROW_OVERHEAD_BYTES: usize = 64;
+
+pub(super) enum Budget {
+    Unlimited,
+    BytesLeft(usize),
+    Exceeded,
+}
+
+impl Budget {
+    pub(super) fn at(feature_level: u32) -> Self {
+        match feature_level >= feature::BOUNDED_RESULTS {
+            true => Self::BytesLeft(RESULT_BYTES_MAX),
+            false => Self::Unlimited,
+        }
+    }
+
+    /// Whether the result may hold these rows too. Stops at the first row that does not fit.
+    pub(super) fn admits<'a>(&mut self, rows: impl IntoIterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> bool {
+        if let Self::BytesLeft(left) = *self {
+            let left = rows.into_iter().try_fold(left, |left, (key, row)| {
+                left.checked_sub(ROW_OVERHEAD_BYTES + key.len() + row.value.len())
+            });
+            *self = left.map_or(Self::Exceeded, Self::BytesLeft);
+        }
+        !self.is_exceeded()
+    }
+
+    pub(super) fn is_exceeded(&self) -> bool {
+        matches!(self, Self::Exceeded)
+    }
+}

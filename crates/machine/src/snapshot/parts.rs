@@ -1,0 +1,41 @@
+//! Records that are too large for a snapshot file, in parts. With them every state can be written, whatever the commands were.
+
+use bytes::Bytes;
+use quorate_format::v1::snapshot_record::Record;
+use quorate_format::{envelope, v1};
+use quorate_types::limits::SNAPSHOT_RECORD_BYTES_MAX;
+
+const PART_BYTES: usize = 1024 * 1024;
+
+/// The record itself if it fits, so that earlier releases can read it, and otherwise its parts.
+pub(super) fn split(record: Bytes) -> impl Iterator<Item = Bytes> {
+    let fits = record.len() <= SNAPSHOT_RECORD_BYTES_MAX;
+    let mut rest = Some(record);
+    std::iter::from_fn(move || {
+        let mut record = rest.take()?;
+        if fits {
+            return Some(record);
+        }
+        let data = record.split_to(record.len().min(PART_BYTES));
+        let is_last = record.is_empty();
+        rest = (!is_last).then_some(record);
+        let record = Some(Record::Part(v1::SnapshotPart { data, is_last }));
+        Some(envelope::seal(&v1::SnapshotRecord { record }))
+    })
+}
+
+/// The parts of a record that were read so far.
+#[derive(Default)]
+pub(super) struct Parts(Option<Vec<u8>>);
+
+impl Parts {
+    /// Returns the whole record after its last part.
+    pub(super) fn add(&mut self, part: &v1::SnapshotPart) -> Option<Bytes> {
+        self.0.get_or_insert_default().extend_from_slice(&part.data);
+        self.0.take_if(|_| part.is_last).map(Bytes::from)
+    }
+
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.0.is_some()
+    }
+}

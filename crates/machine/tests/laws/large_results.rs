@@ -1,0 +1,218 @@
+//! Transactions with large results: what is cached is bounded, the rest can be rebuilt, and every state can be written to a snapshot.
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use quorate_machine::{
+    Command, FEATURE_LEVEL_MAX, KvDelete, KvOp, KvPut, KvRange, KvTxn, Machine, Outcome, Reply, RequestId,
+    encode_outcome,
+};
+use quorate_types::limits::SNAPSHOT_RECORD_BYTES_MAX;
+use quorate_types::{ClientId, Index};
+
+use super::generate_kv::{kv_command, kv_lease_command};
+use super::{config, records, restore};
+
+/// The last level that caches whole results.
+const WHOLE_RESULTS: u32 = 7;
+/// A bounded result with the counts and revisions of its operations.
+const CACHED_BYTES_MAX: usize = 70_000;
+const CLIENT: ClientId = ClientId(1);
+
+/// A machine with one client that acknowledges nothing, so that every result stays cached.
+struct Session {
+    machine: Machine,
+    entries: u64,
+}
+
+impl Session {
+    fn at(level: u32) -> Self {
+        let mut session = Self {
+            machine: Machine::genesis(),
+            entries: 0,
+        };
+        for command in [
+            Command::RaiseFeatureLevel { level },
+            Command::RegisterClient { client: CLIENT },
+        ] {
+            session.apply(&command, None).unwrap();
+        }
+        session
+    }
+
+    fn apply(&mut self, command: &Command, sequence: Option<u64>) -> Outcome {
+        let request = sequence.map(|sequence| RequestId {
+            client: CLIENT,
+            sequence,
+            floor: 1,
+        });
+        let applied = self
+            .machine
+            .apply(Index(self.entries), &command.encode(1, request));
+        self.entries += 1;
+        applied.unwrap().outcome
+    }
+
+    fn send(&mut self, command: &Command) -> Outcome {
+        self.apply(command, Some(self.entries))
+    }
+
+    /// Returns the records, each of which a snapshot file accepts.
+    fn survives_a_snapshot(&self) -> Vec<Bytes> {
+        let image = self.machine.image();
+        let records = records(&image);
+        assert!(
+            records
+                .iter()
+                .all(|record| record.len() <= SNAPSHOT_RECORD_BYTES_MAX)
+        );
+        assert_eq!(restore(records.clone()).unwrap().image().digest(), image.digest());
+        records
+    }
+}
+
+fn txn(success: Vec<KvOp>) -> Command {
+    Command::Kv(KvTxn {
+        success,
+        ..KvTxn::default()
+    })
+}
+
+fn everything() -> KvOp {
+    let (key, range_end) = ("\0".into(), "\0".into());
+    KvOp::Range(KvRange {
+        key,
+        range_end,
+        ..KvRange::default()
+    })
+}
+
+/// Puts 18 MB, and returns the command that deletes them and asks for the previous values.
+fn fill(session: &mut Session) -> Command {
+    for number in 0..12 {
+        let (key, value) = (format!("old/{number}").into(), vec![b'x'; 1_500_000].into());
+        session
+            .send(&txn(vec![KvOp::Put(KvPut {
+                key,
+                value,
+                ..KvPut::default()
+            })]))
+            .unwrap();
+    }
+    let (key, range_end) = ("old/".into(), "old0".into());
+    txn(vec![KvOp::Delete(KvDelete {
+        key,
+        range_end,
+        prev_kv: true,
+    })])
+}
+
+#[test]
+fn a_cached_result_that_is_larger_than_a_record_is_written_in_parts() {
+    let mut session = Session::at(WHOLE_RESULTS);
+    let delete = fill(&mut session);
+    assert!(encode_outcome(&session.send(&delete)).len() > SNAPSHOT_RECORD_BYTES_MAX);
+    let whole = session.survives_a_snapshot();
+
+    // The last records are the parts and the trailer.
+    let last_part = whole.len() - 2;
+    for lost in [last_part - 1, last_part] {
+        let mut records = whole.clone();
+        records.remove(lost);
+        assert!(restore(records).is_err(), "without record {lost}");
+    }
+}
+
+#[test]
+fn a_retry_is_applied_once_and_gets_its_rows_until_they_are_compacted() {
+    let (mut reference, mut session) = (Session::at(WHOLE_RESULTS), Session::at(FEATURE_LEVEL_MAX));
+    fill(&mut reference);
+    let delete = fill(&mut session);
+    let (whole, sequence) = (reference.send(&delete), session.entries);
+    let cached = session.send(&delete);
+    assert!(encode_outcome(&cached).len() < 100);
+
+    // The keys exist again, and the retry reaches a replica that was restored from a snapshot.
+    let deleted_at = session.machine.image().kv_revision().0;
+    fill(&mut session);
+    session.machine = restore(records(&session.machine.image())).unwrap();
+    let revision = session.machine.image().kv_revision();
+    assert_eq!(session.apply(&delete, Some(sequence)), cached);
+    assert_eq!(session.machine.image().kv_revision(), revision);
+    // Not `assert_eq`, which would print 18 MB.
+    assert!(session.machine.image().complete(&delete, cached.clone()) == Some(whole));
+
+    session
+        .send(&Command::CompactKv { revision: deleted_at })
+        .unwrap();
+    session.machine = restore(records(&session.machine.image())).unwrap();
+    assert!(session.machine.image().complete(&delete, cached).is_none());
+}
+
+/// Makes the values "x" large, and reads all keys between the operations.
+fn enlarge(txn: &mut KvTxn, value: &Bytes) {
+    for branch in [&mut txn.success, &mut txn.failure] {
+        for mut op in std::mem::take(branch) {
+            match &mut op {
+                KvOp::Put(put) if put.value == "x" => put.value = value.clone(),
+                KvOp::Txn(nested) => enlarge(nested, value),
+                _ => {}
+            }
+            branch.extend([op, everything()]);
+        }
+    }
+}
+
+fn large_commands(value_bytes: usize, count: usize) -> impl Strategy<Value = Vec<Command>> {
+    let value = Bytes::from(vec![b'x'; value_bytes]);
+    let command = prop_oneof![6 => kv_command(), 1 => kv_lease_command()].prop_map(move |mut command| {
+        if let Command::Kv(txn) = &mut command {
+            enlarge(txn, &value);
+        }
+        command
+    });
+    prop::collection::vec(command, 1..count)
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn a_bounded_result_is_rebuilt_to_the_whole_one(commands in large_commands(30_000, 30)) {
+        let (mut reference, mut session) = (Session::at(WHOLE_RESULTS), Session::at(FEATURE_LEVEL_MAX));
+        let mut results = Vec::new();
+        for command in &commands {
+            let before = session.machine.image();
+            let (whole, cached) = (reference.apply(command, None), session.send(command));
+            prop_assert!(encode_outcome(&cached).len() <= CACHED_BYTES_MAX);
+            prop_assert!(session.machine.image().complete(command, cached.clone()) == Some(whole.clone()));
+            if let Command::Kv(txn) = command && txn.is_read_only() {
+                prop_assert!(before.kv_read_txn(txn).map(Reply::Kv) == whole);
+            }
+            results.push((command, cached, whole));
+        }
+        // Later, a result is either the same or unknown, and unknown only after a compaction.
+        let image = session.machine.image();
+        for (command, cached, whole) in results {
+            match image.complete(command, cached) {
+                Some(rebuilt) => prop_assert!(rebuilt == whole),
+                None => prop_assert!(image.kv_compacted().0 > 0),
+            }
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 12, ..config() })]
+
+    #[test]
+    fn every_state_with_large_results_survives_a_snapshot(commands in large_commands(1_500_000, 20)) {
+        for level in [WHOLE_RESULTS, FEATURE_LEVEL_MAX] {
+            let mut session = Session::at(level);
+            for command in &commands {
+                drop(session.send(command));
+            }
+            drop(session.send(&txn(vec![everything(); 12])));
+            session.survives_a_snapshot();
+        }
+    }
+}

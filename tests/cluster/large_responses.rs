@@ -1,0 +1,90 @@
+//! Writes with large responses: the client gets every row, and the other replicas pay nothing for them.
+
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::request_op::Request as Op;
+use quorate_api::etcdserverpb::response_op::Response;
+use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use quorate_local::{Process, State};
+use tonic::transport::{Channel, Endpoint};
+
+use crate::support::{LONG, Running, until};
+
+const KEYS: usize = 12;
+const VALUE_BYTES: usize = 1_500_000;
+
+fn keys_at(process: &Process) -> KvClient<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", process.client_address())).unwrap();
+    KvClient::new(endpoint.connect_lazy()).max_decoding_message_size(usize::MAX)
+}
+
+fn put(key: String, bytes: usize) -> PutRequest {
+    PutRequest {
+        key: key.into(),
+        value: vec![b'x'; bytes].into(),
+        ..PutRequest::default()
+    }
+}
+
+fn txn(ops: impl IntoIterator<Item = Op>) -> TxnRequest {
+    let success = ops
+        .into_iter()
+        .map(|op| RequestOp { request: Some(op) })
+        .collect();
+    TxnRequest {
+        success,
+        ..TxnRequest::default()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_response_larger_than_a_snapshot_record_arrives_whole_and_stops_nobody() {
+    let cluster = Running::with(3, |plan| plan.argument("--snapshot-every=20")).await;
+    let followers = cluster.followers().await;
+    let (mut keys, mut others) = (keys_at(followers[0]), keys_at(followers[1]));
+    for number in 0..KEYS {
+        others
+            .put(put(format!("old/{number}"), VALUE_BYTES))
+            .await
+            .unwrap();
+    }
+    let (key, range_end) = ("old/", "old0");
+    let range = Op::RequestRange(RangeRequest {
+        key: key.into(),
+        range_end: range_end.into(),
+        ..RangeRequest::default()
+    });
+    let delete = Op::RequestDeleteRange(DeleteRangeRequest {
+        key: key.into(),
+        range_end: range_end.into(),
+        prev_kv: true,
+    });
+    for (ops, want) in [
+        (vec![range.clone()], &[KEYS][..]),
+        (vec![range.clone(), delete, range], &[KEYS, KEYS, 0]),
+    ] {
+        let responses = keys.txn(txn(ops)).await.unwrap().into_inner().responses;
+        let whole_rows = responses.into_iter().map(|op| {
+            let rows = match op.response.unwrap() {
+                Response::ResponseRange(range) => range.kvs,
+                Response::ResponseDeleteRange(delete) => delete.prev_kvs,
+                _ => panic!("a response of another kind"),
+            };
+            rows.iter().filter(|row| row.value.len() == VALUE_BYTES).count()
+        });
+        assert_eq!(whole_rows.collect::<Vec<_>>(), want);
+    }
+
+    // The follower that was asked sends nothing more, so its cached result is in the next snapshot.
+    let client = cluster.client().unwrap().with_deadline(LONG);
+    let status = async |process: &Process| client.cluster().status(process.node()).await.unwrap();
+    let deleted_at = status(followers[0]).await.applied_index;
+    for process in cluster.processes() {
+        until(async || {
+            others.put(put("tick".to_owned(), 1)).await.unwrap();
+            assert_eq!(process.state(), State::Running, "{}", process.log_tail());
+            status(process).await.snapshot_index >= deleted_at
+        })
+        .await;
+    }
+    cluster.agree().await;
+}
