@@ -364,7 +364,7 @@ mod tests {
             ..KvPut::default()
         };
         let mut user = User::new();
-        execute_put(&mut user, &put);
+        execute_put(&mut user, &put, &mut Budget::Unlimited);
         drop(put);
         assert_eq!(user.get(b"key").map(|row| &row.value[..]), Some(&b"value"[..]));
         assert!(message.is_unique());
