@@ -38,6 +38,7 @@ mod works;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use rustix::fs::Mode;
 
 use crate::exit::Failure;
 use crate::input::environment::Environment;
@@ -157,6 +158,13 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         for typo in unknown.iter().filter(|unknown| unknown.similar.is_some()) {
             output::note(&typo.to_string());
         }
+    }
+    // These write data directories, where the storage libraries create their files with the umask.
+    if matches!(
+        subcommand,
+        Command::Serve(_) | Command::Snapshot(_) | Command::Recover(_)
+    ) {
+        rustix::process::umask(Mode::RWXG | Mode::RWXO);
     }
     match subcommand {
         Command::Version(arguments) => about::version(&arguments),

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ async fn save(client: &Client, path: &Path, force: bool) -> Result<BackupContent
     let mut saving = client.snapshots().save().await?;
     let temporary = Temporary::at(path)?;
     let failed = |error| cannot("write", &temporary.path, &error);
-    let mut file = File::create(&temporary.path).map_err(failed)?;
+    let mut file = temporary.create().map_err(failed)?;
     let written = receive(&mut saving, &mut file, failed).await?;
     file.sync_all().map_err(failed)?;
     let contents = inspect(&temporary.path).map_err(|error| Failure::Failed(chain(&error)))?;
@@ -112,6 +113,16 @@ impl Temporary {
             return Err(cannot("write", &path, &is_directory));
         }
         Ok(Self { path })
+    }
+
+    /// Creates the file for its owner alone. One left by an interrupted run is removed, because it would keep its mode.
+    fn create(&self) -> io::Result<File> {
+        let _ = fs::remove_file(&self.path);
+        File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&self.path)
     }
 
     fn install(&self, path: &Path) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! `quorate snapshot` and `quorate recover`: what they refuse, and that they leave alone what they refuse.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use serde_json::Value;
@@ -276,4 +277,32 @@ fn what_cannot_be_recovered_is_told() {
     assert!(!none.exists());
     assert_eq!(names(&empty), Vec::<String>::new());
     assert_eq!(fs::read(&file).unwrap(), b"mine");
+}
+
+/// Checks `path` and everything below it.
+fn assert_private(path: &Path) {
+    let metadata = fs::metadata(path).unwrap();
+    let want = if metadata.is_dir() { 0o700 } else { 0o600 };
+    assert_eq!(metadata.permissions().mode() & 0o777, want, "{path:?}");
+    if metadata.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            assert_private(&entry.unwrap().path());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_and_data_directories_are_closed_to_other_users() {
+    let house = House::of(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let [backup, leftover, restored] =
+        ["b.snap", "b.snap.tmp", "restored"].map(|name| directory.path().join(name));
+    fs::write(&leftover, "left by an interrupted run").unwrap();
+    fs::set_permissions(&leftover, fs::Permissions::from_mode(0o644)).unwrap();
+    house.works(&["snapshot", "save", text(&backup)]);
+    let output = say(&restore(text(&backup), text(&restored), "a", LIST));
+    assert_eq!(output.code, Some(0), "{output:?}");
+    for path in [backup, restored, house.cluster.processes()[0].data_dir()] {
+        assert_private(&path);
+    }
 }

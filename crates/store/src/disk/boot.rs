@@ -14,6 +14,7 @@ use super::facts::{DurableSled, FactsError, StoredFacts, encode_facts, encode_sn
 use super::files::{Owned, Shared};
 use super::inspect::{Inspected, inspect};
 use super::log::DiskLog;
+use super::permissions::is_open_to_all;
 use super::snapshots::{SnapshotFiles, Survey, position_of, survey};
 use crate::error::{OpenError, SnapshotError};
 use crate::facts::{Facts, MembershipFact};
@@ -91,6 +92,10 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
         memberships,
         sled,
     } = examine(&directory, options)?;
+
+    if is_open_to_all(root) && is_open_to_all(&directory.log) {
+        tracing::warn!(path = %root.display(), "other users can read the data directory; restrict it with chmod 700");
+    }
 
     // All is sound: from here on things change.
     if let Some(unfinished) = unfinished {

@@ -10,7 +10,7 @@
 //! before-*/    what was replaced so
 //! ```
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-use super::staging;
+use super::{permissions, staging};
 use crate::error::OpenError;
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile, IdentityFileError};
 
@@ -101,13 +101,7 @@ impl Lock {
     fn take_resting(root: &Path, mut rest: impl FnMut()) -> Result<Self, OpenError> {
         let path = root.join("LOCK");
         let refused = |error| OpenError::io("locking", root, error);
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&path)
-            .map_err(refused)?;
+        let file = permissions::open_or_create(&path).map_err(refused)?;
         let began = Instant::now();
         while let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
             if error != Errno::WOULDBLOCK {
@@ -156,7 +150,7 @@ fn has_ended(process: u32) -> bool {
 }
 
 pub(super) fn make_directory(path: &Path) -> Result<(), OpenError> {
-    let made = fs::create_dir_all(path);
+    let made = permissions::create_directory(path);
     made.map_err(|error| OpenError::io("creating", path, error))?;
     let Some(parent) = path.parent() else {
         return Ok(());
@@ -181,7 +175,7 @@ pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
 /// Replaces a small file so that either the old or the new content is there, durably the new one on return.
 pub(super) fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
-    let mut file = File::create(&temporary)?;
+    let mut file = permissions::create_file(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;

@@ -26,6 +26,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 
 use super::directory::sync_directory;
+use super::permissions;
 use crate::facts::{Facts, MembershipFact};
 use crate::identity::{IdentityFile, IdentityFileError};
 use crate::snapshot::{SnapshotId, decode_position, encode_position};
@@ -78,6 +79,9 @@ pub(super) enum FactsError {
 impl DurableSled {
     /// Opens or makes the database in `path`. All access is from one thread at a time.
     pub(super) fn open(path: &Path) -> Result<Self, FactsError> {
+        if !path.exists() {
+            permissions::create_directory(path).map_err(FactsError::Io)?;
+        }
         let config = sled::Config::new().path(path).cache_capacity(8 << 20);
         // A damaged sled may panic instead of answering.
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()));

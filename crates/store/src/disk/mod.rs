@@ -10,6 +10,7 @@ mod files;
 mod inspect;
 mod log;
 mod offline;
+mod permissions;
 mod record;
 mod snapshots;
 mod staging;

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use quorate_types::ClusterId;
 
 use super::directory::{Directory, Lock, make_directory, replace_file, sync_directory};
-use super::{DiskOptions, DiskStore};
+use super::{DiskOptions, DiskStore, permissions};
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
@@ -159,7 +159,7 @@ fn move_part(root: &Path, from: &Path, to: &Path, aside: &Path) -> io::Result<()
         return Ok(());
     }
     if let (true, Some(name)) = (to.exists(), to.file_name()) {
-        fs::create_dir_all(aside)?;
+        permissions::create_directory(aside)?;
         fs::rename(to, aside.join(name))?;
         sync_directory(aside)?;
         sync_directory(root)?;

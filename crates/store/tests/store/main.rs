@@ -4,6 +4,7 @@
 mod behaviour;
 mod damage;
 mod model;
+mod permissions;
 mod simulated;
 #[path = "../support/mod.rs"]
 mod support;

@@ -3,7 +3,7 @@
 //! A disk that fails here is a fault, as it is when the log is written: whoever needs a snapshot is sent nothing else until it has one, so
 //! the replica would live on for ever without noticing that it cannot keep anything.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use quorate_host::BoxFuture;
 
 use super::{FLUSH_BYTES, READ_BUFFER_BYTES, install, length};
 use crate::disk::files::Files;
+use crate::disk::permissions;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{
     Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotInbox, check_chunk, check_received,
@@ -66,12 +67,7 @@ fn resume(directory: &Path, path: &Path) -> io::Result<Receiving> {
             fs::remove_file(other)?;
         }
     }
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(path)?;
+    let file = permissions::open_or_create(path)?;
     let mut arrived = 0;
     if let Ok(mut frames) = FrameReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, &file)) {
         arrived = frames.offset();

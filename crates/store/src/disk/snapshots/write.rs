@@ -8,6 +8,7 @@ use quorate_host::BoxFuture;
 
 use super::{FLUSH_BYTES, failed, install, length};
 use crate::disk::files::Files;
+use crate::disk::permissions;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Encoder, Snapshot, SnapshotMeta, SnapshotRecords, SnapshotWriter};
 
@@ -66,7 +67,7 @@ impl Writer {
             .run(move |owned| {
                 let number = owned.snapshots.next_handle();
                 let path = owned.snapshots.directory.join(format!("{number}.tmp"));
-                let file = File::create(&path).map_err(|error| failed(&path, error))?;
+                let file = permissions::create_file(&path).map_err(|error| failed(&path, error))?;
                 let temporary = Temporary {
                     path,
                     file,

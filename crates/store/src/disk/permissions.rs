@@ -1,0 +1,34 @@
+//! Creates directories and files that only their owner can use: they hold all keys and the token secret.
+//!
+//! raft-log and sled create their files with the process's umask, so the directories around them protect those.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+/// Creates a directory and its missing parents. An existing one keeps its mode.
+pub(super) fn create_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Opens a file for reading and writing, and creates it if it is missing.
+pub(super) fn open_or_create(path: &Path) -> io::Result<File> {
+    options().read(true).open(path)
+}
+
+/// Like [`File::create`].
+pub(super) fn create_file(path: &Path) -> io::Result<File> {
+    options().truncate(true).open(path)
+}
+
+/// Whether all users may enter this directory.
+pub(super) fn is_open_to_all(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o001 != 0)
+}
+
+fn options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(false).mode(0o600);
+    options
+}
