@@ -37,14 +37,7 @@ impl<N: Group> Cluster<N> {
         known.map_err(|unavailable| error::unavailable(&unavailable))
     }
 
-    /// The members of now.
-    async fn now(&self, deadline: Instant) -> Result<Roster, Status> {
-        let read = self.node.read(deadline).await;
-        read.map_err(|unavailable| error::unavailable(&unavailable))?;
-        self.known().await
-    }
-
-    /// Whether whoever calls may.
+    /// Checks the caller behind a read barrier, so [`Self::known`] is current afterwards.
     async fn require(&self, shown: &Credentials, need: KvNeed<'_>, deadline: Instant) -> Result<(), Status> {
         let required = self.guard.require(&self.node, shown, &need, deadline);
         required.await.map_err(error::denied)
@@ -69,7 +62,7 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
         self.require(&shown, KvNeed::Root, deadline).await?;
-        let roster = self.now(deadline).await?;
+        let roster = self.known().await?;
         let addition = member::addition(&addresses, request.is_learner, &roster);
         let (node, roster) = match addition.map_err(error::declined)? {
             Addition::Joined(node) => (node, roster),
@@ -87,7 +80,7 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         let shown = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         self.require(&shown, KvNeed::Root, deadline).await?;
-        let roster = self.now(deadline).await?;
+        let roster = self.known().await?;
         let change = member::removal(request.id, &roster).map_err(error::declined)?;
         let roster = self.change(change, deadline).await?;
         Ok(Response::new(MemberRemoveResponse {
@@ -100,7 +93,7 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         let shown = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         self.require(&shown, KvNeed::Root, deadline).await?;
-        let roster = self.now(deadline).await?;
+        let roster = self.known().await?;
         let id = member::known(request.id, &roster).map_err(error::declined)?;
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
         let change = member::update(id, addresses, &roster).map_err(error::declined)?;
@@ -114,11 +107,15 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
     async fn member_list(&self, request: Request<MemberListRequest>) -> Answer<MemberListResponse> {
         let shown = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
-        self.require(&shown, KvNeed::Known, deadline).await?;
-        let roster = match request.linearizable {
-            true => self.now(deadline).await?,
-            false => self.known().await?,
-        };
+        if request.linearizable {
+            self.require(&shown, KvNeed::Known, deadline).await?;
+        } else {
+            let required = self
+                .guard
+                .require_local(&self.node, &shown, &KvNeed::Known, deadline);
+            required.await.map_err(error::denied)?;
+        }
+        let roster = self.known().await?;
         Ok(Response::new(MemberListResponse {
             header: Some(self.header()),
             members: member::listed(&roster, self.scheme),
@@ -129,7 +126,7 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         let shown = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         self.require(&shown, KvNeed::Root, deadline).await?;
-        let roster = self.now(deadline).await?;
+        let roster = self.known().await?;
         let change = member::promotion(request.id, &roster).map_err(error::declined)?;
         let roster = self.change(change, deadline).await?;
         Ok(Response::new(MemberPromoteResponse {

@@ -158,6 +158,7 @@ pub(crate) fn denied(denied: Denied) -> Status {
     match denied {
         Denied::Token => Status::unauthenticated("etcdserver: invalid auth token"),
         Denied::Rule(of) => rule(of),
+        Denied::Unavailable(why) => unavailable(&why),
     }
 }
 
@@ -167,7 +168,7 @@ pub(crate) fn denied_bare(why: Denied) -> Status {
         Denied::Token => "auth: invalid auth token",
         Denied::Rule(KvAuthRule::UserEmpty) => "auth: user name is empty",
         Denied::Rule(KvAuthRule::PermissionDenied) => "auth: permission denied",
-        Denied::Rule(_) => return denied(why),
+        Denied::Rule(_) | Denied::Unavailable(_) => return denied(why),
     };
     Status::unknown(text)
 }
@@ -197,6 +198,11 @@ pub(crate) fn unavailable(unavailable: &Unavailable) -> Status {
         Unavailable::TooLarge { .. } => invalid(Invalid::TooLarge),
         Unavailable::Stopped => stopped(),
     }
+}
+
+/// Ends a stream whose watches were created without a leader. etcd's clients create them again, and are checked then.
+pub(crate) fn watches_unauthorized() -> Status {
+    Status::unavailable("etcdserver: authentication was enabled; create the watch again")
 }
 
 /// This replica stops; whatever goes on goes on elsewhere.
@@ -257,7 +263,7 @@ pub(crate) fn too_late() -> Status {
 }
 
 /// Why there is no watch. The stream goes on without it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NoWatch {
     /// It begins below all revisions.
     Compacted,
@@ -290,7 +296,7 @@ pub(crate) fn cancel_reason(no_watch: NoWatch) -> &'static str {
         NoWatch::Denied(Denied::Rule(KvAuthRule::UserEmpty)) => {
             "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
         }
-        NoWatch::Denied(Denied::Rule(_)) => {
+        NoWatch::Denied(Denied::Rule(_) | Denied::Unavailable(_)) => {
             "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
         }
     }

@@ -39,7 +39,11 @@ impl<N: Node> Kv<N> {
     /// The state to read: this replica's own, or one that includes everything acknowledged.
     async fn image(&self, is_serializable: bool, deadline: Instant) -> Result<Image, Status> {
         let image = match is_serializable {
-            true => self.node.read_stale(),
+            true => self
+                .guard
+                .recent(&self.node, deadline)
+                .await
+                .map(|recent| recent.image),
             false => self.node.read(deadline).await,
         };
         image.map_err(|unavailable| error::unavailable(&unavailable))

@@ -50,16 +50,33 @@ impl<N: Group> Maintenance<N> {
         }
     }
 
-    /// Whether whoever calls may.
+    /// Checks the caller against the current state.
     async fn require(&self, metadata: &MetadataMap, need: KvNeed<'_>) -> Result<(), Denied> {
         let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
         self.guard.require(&self.node, &shown, &need, deadline).await
     }
 
-    /// The same for root, in the words that etcd has for it here.
-    async fn require_root(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        let required = self.require(metadata, KvNeed::Root).await;
-        required.map_err(error::denied_bare)
+    /// Checks the caller against the local state.
+    async fn require_local(&self, metadata: &MetadataMap, need: KvNeed<'_>) -> Result<(), Denied> {
+        let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
+        self.guard
+            .require_local(&self.node, &shown, &need, deadline)
+            .await
+    }
+
+    /// This replica's state, if the caller is root. Without authentication it needs no leader, so that an operator can
+    /// compare replicas after a loss of quorum.
+    async fn image_for_root(&self, metadata: &MetadataMap) -> Result<Image, Status> {
+        let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
+        let recent = self.guard.recent(&self.node, deadline).await;
+        let image = recent
+            .map_err(|unavailable| error::unavailable(&unavailable))?
+            .image;
+        let admitted = self
+            .guard
+            .admit(&self.node, image, &shown, &KvNeed::Root, deadline)
+            .await;
+        admitted.map(|(image, _)| image).map_err(error::denied_bare)
     }
 
     /// The state that this replica has.
@@ -72,16 +89,14 @@ impl<N: Group> Maintenance<N> {
 #[tonic::async_trait]
 impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
     async fn alarm(&self, request: Request<AlarmRequest>) -> Answer<AlarmResponse> {
-        let deadline = deadline::of(request.metadata());
         let need = match request.get_ref().action() {
             AlarmAction::Get => KvNeed::Known,
             AlarmAction::Activate | AlarmAction::Deactivate => KvNeed::Root,
         };
         let required = self.require(request.metadata(), need).await;
         required.map_err(error::denied)?;
-        // Whoever asks for alarms to learn whether all is well is not told so by a replica that is cut off.
-        let image = self.node.read(deadline).await;
-        let image = image.map_err(|unavailable| error::unavailable(&unavailable))?;
+        // The check passed a read barrier, so a replica that is cut off does not report that all is well.
+        let image = self.image()?;
         let stamp = self.node.stamp();
         let alarms = convert::alarms(request.get_ref(), stamp.node, &self.node.space());
         let alarms = alarms.map_err(error::declined)?;
@@ -90,7 +105,7 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Answer<StatusResponse> {
-        let required = self.require(request.metadata(), KvNeed::Known).await;
+        let required = self.require_local(request.metadata(), KvNeed::Known).await;
         required.map_err(error::denied)?;
         let image = self.image()?;
         let header = self.node.stamp().header(image.kv_revision());
@@ -99,14 +114,13 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
     }
 
     async fn defragment(&self, request: Request<DefragmentRequest>) -> Answer<DefragmentResponse> {
-        self.require_root(request.metadata()).await?;
+        self.image_for_root(request.metadata()).await?;
         tracing::info!("ignoring a defragment request: the state is in memory and its files do not fragment");
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
     async fn hash(&self, request: Request<HashRequest>) -> Answer<HashResponse> {
-        self.require_root(request.metadata()).await?;
-        let image = self.image()?;
+        let image = self.image_for_root(request.metadata()).await?;
         let [.., a, b, c, d] = image.content_digest().to_be_bytes();
         Ok(Response::new(HashResponse {
             header: Some(self.node.stamp().header(image.kv_revision())),
@@ -115,8 +129,7 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Answer<HashKvResponse> {
-        self.require_root(request.metadata()).await?;
-        let image = self.image()?;
+        let image = self.image_for_root(request.metadata()).await?;
         let hash = image.kv_hash(unsigned(request.get_ref().revision));
         let hash = hash.map_err(|refusal| error::refused(&refusal))?;
         let _turn = self
@@ -137,14 +150,15 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Answer<Self::SnapshotStream> {
         let deadline = deadline::of(request.metadata());
-        self.require_root(request.metadata()).await?;
+        let required = self.require(request.metadata(), KvNeed::Root).await;
+        required.map_err(no_snapshot)?;
         let turn = Arc::clone(&self.snapshots).try_acquire_owned();
         let turn = turn.map_err(|_| error::too_many_requests())?;
         let file = self.node.state_file(deadline).await;
-        let file = file.map_err(|unavailable| match unavailable {
-            Unavailable::NotLeader { leader: None, .. } => error::declined(Declined::NoSnapshot),
-            other => error::unavailable(&other),
-        })?;
+        let file = file.map_err(Denied::Unavailable).map_err(no_snapshot)?;
+        // Authentication may have been enabled since the first check, and the file would then hold the token secret.
+        let required = self.require_local(request.metadata(), KvNeed::Root).await;
+        required.map_err(no_snapshot)?;
         let pieces = stream::unfold(Sending { file, _turn: turn }, |mut sending| async move {
             let piece = sending.next().await?;
             Some((Ok(piece), sending))
@@ -175,6 +189,15 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         required.map_err(error::denied)?;
         let declined = convert::downgrade(request.get_ref()).map_err(error::invalid)?;
         Err(error::declined(declined))
+    }
+}
+
+fn no_snapshot(why: Denied) -> Status {
+    match why {
+        Denied::Unavailable(Unavailable::NotLeader { leader: None, .. }) => {
+            error::declined(Declined::NoSnapshot)
+        }
+        other => error::denied_bare(other),
     }
 }
 

@@ -34,6 +34,9 @@ pub trait Node: Clone + Send + Sync + 'static {
     /// Whether etcd's authentication is on in that state. It is asked at every call, so it takes next to nothing.
     fn auth_is_on(&self) -> bool;
 
+    /// Whether that state is known to lack committed entries, as on a replica that is joining.
+    fn is_behind(&self) -> bool;
+
     /// The room for keys in that state. It is asked at every write, so it takes next to nothing.
     fn space(&self) -> KvSpace;
 
@@ -126,6 +129,10 @@ impl Node for Replica {
 
     fn auth_is_on(&self) -> bool {
         self.kv_auth_is_on()
+    }
+
+    fn is_behind(&self) -> bool {
+        Replica::is_behind(self)
     }
 
     fn space(&self) -> KvSpace {

@@ -121,6 +121,9 @@ struct Inner {
     next: Index,
     /// What is said instead of an answer.
     out_of_order: Option<Unavailable>,
+    /// The local state, while it lags: until the next read barrier.
+    lagging: Option<Image>,
+    is_behind: bool,
     /// What the leader was told.
     keeper_news: Vec<KeeperNews>,
     spared_leases: usize,
@@ -145,6 +148,8 @@ impl Memory {
             machine: Machine::genesis(),
             next: Index(0),
             out_of_order: None,
+            lagging: None,
+            is_behind: false,
             keeper_news: Vec::new(),
             spared_leases: 0,
             kv_quota_bytes: u64::MAX,
@@ -229,6 +234,17 @@ impl Memory {
         self.with(|inner| inner.out_of_order = Some(unavailable));
     }
 
+    /// Keeps the local state as it is until the next read barrier. `is_known` if the replica can tell that it lags.
+    pub(crate) fn lags(&self, is_known: bool) {
+        let image = self.image();
+        self.with(|inner| (inner.lagging, inner.is_behind) = (Some(image), is_known));
+    }
+
+    fn local_image(&self) -> Image {
+        self.with(|inner| inner.lagging.clone())
+            .unwrap_or_else(|| self.image())
+    }
+
     /// Nothing is wrong any more.
     pub(crate) fn works(&self) {
         self.with(|inner| inner.out_of_order = None);
@@ -282,7 +298,10 @@ impl Node for Memory {
     async fn read(&self, _: Instant) -> Result<Image, Unavailable> {
         self.with(|inner| match &inner.out_of_order {
             Some(unavailable) => Err(unavailable.clone()),
-            None => Ok(inner.machine.image()),
+            None => {
+                (inner.lagging, inner.is_behind) = (None, false);
+                Ok(inner.machine.image())
+            }
         })
     }
 
@@ -309,11 +328,15 @@ impl Node for Memory {
     }
 
     fn read_stale(&self) -> Result<Image, Unavailable> {
-        Ok(self.image())
+        Ok(self.local_image())
     }
 
     fn auth_is_on(&self) -> bool {
-        self.image().kv_auth().is_on()
+        self.local_image().kv_auth().is_on()
+    }
+
+    fn is_behind(&self) -> bool {
+        self.with(|inner| inner.is_behind)
     }
 
     fn space(&self) -> KvSpace {

@@ -16,6 +16,7 @@
 //! (`quorate-store`). A replica is handed its sockets, its clock and its store, so that several run in one process and a
 //! whole group runs in a simulation.
 
+mod auth;
 mod backup;
 mod barrier;
 mod config;

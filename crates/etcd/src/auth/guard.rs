@@ -1,20 +1,19 @@
-//! Who calls, and whether they may.
+//! Authorises requests.
 //!
-//! Promises: while authentication is off, a call costs a look at one flag more. While it is on, a read is judged on the very
-//! state that it is answered from, and a write both here, which spares the log what would be refused, and where it is applied,
-//! which cannot be raced. What only an old state refuses is asked again of a new one, so a login, a grant or a password that
-//! was acknowledged at one replica counts at all others at once; in etcd it may take another moment. Left out on purpose: the
-//! common name of a client's certificate, which etcd takes for a user when it is told to: it does not get here through the
-//! connection's layers.
+//! A write is checked here, which keeps most rejected ones out of the log, and again when it is applied. Everything else is
+//! checked against a state that [`super::freshness`] has confirmed, and a read against the state that it is served from. A
+//! rejection by an older state is checked again on a current one, so a login or a grant counts on all replicas at once.
 
 use std::sync::Arc;
 
 use quorate_host::{Clock, SystemClock};
+use quorate_replica::Unavailable;
 use quorate_replica::machine::{Command, Image, KvAuthRule, KvCaller, KvNeed, KvSecret, Refusal, Reply};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::freshness::{Freshness, Recent};
 use super::seen::Seen;
 use super::token;
 use crate::error;
@@ -41,18 +40,21 @@ impl Credentials {
 }
 
 /// Why a call is refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Denied {
     /// Its token is none, or no longer.
     Token,
     /// Its user may not, or there is none.
     Rule(KvAuthRule),
+    /// There is no current state to check it against.
+    Unavailable(Unavailable),
 }
 
-/// See the module; cheap to clone.
+/// Checks the credentials and permissions of requests. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Guard {
     seen: Arc<Seen>,
+    freshness: Arc<Freshness>,
     clock: Arc<dyn Clock>,
 }
 
@@ -64,6 +66,7 @@ impl Guard {
     pub(super) fn with(clock: Arc<dyn Clock>) -> Self {
         Self {
             seen: Arc::default(),
+            freshness: Arc::default(),
             clock,
         }
     }
@@ -121,7 +124,12 @@ impl Guard {
         Ok((newer, by))
     }
 
-    /// Whether a call may do what is not done on a state of the keys.
+    /// The state for a serializable read or a new watch.
+    pub(crate) async fn recent<N: Node>(&self, node: &N, deadline: Instant) -> Result<Recent, Unavailable> {
+        self.freshness.recent_or_local(node, deadline).await
+    }
+
+    /// Checks a request against the current state, behind a read barrier.
     pub(crate) async fn require<N: Node>(
         &self,
         node: &N,
@@ -129,17 +137,39 @@ impl Guard {
         need: &KvNeed<'_>,
         deadline: Instant,
     ) -> Result<(), Denied> {
-        if !node.auth_is_on() {
-            return Ok(());
-        }
-        // Not part of a group, or stopped: whatever is asked for says so.
-        let Ok(image) = node.read_stale() else {
-            return Ok(());
-        };
+        let image = self.freshness.current(node, deadline).await;
+        self.judge(&image.map_err(Denied::Unavailable)?, shown, need)
+            .map(drop)
+    }
+
+    /// Checks a request against the local state, however old. For status probes, which must work without a leader.
+    pub(crate) async fn require_local<N: Node>(
+        &self,
+        node: &N,
+        shown: &Credentials,
+        need: &KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<(), Denied> {
+        let image = node.read_stale().map_err(Denied::Unavailable)?;
         self.admit(node, image, shown, need, deadline).await.map(drop)
     }
 
-    /// The state to answer a call from, which may read it.
+    /// Checks a keepalive. Once the replica has caught up after its start, this no longer waits for entries to be applied:
+    /// a lagging replica must not cost live clients their leases.
+    pub(crate) async fn require_for_keepalive<N: Node>(
+        &self,
+        node: &N,
+        shown: &Credentials,
+        need: &KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<(), Denied> {
+        match self.freshness.was_current() {
+            true => self.require_local(node, shown, need, deadline).await,
+            false => self.require(node, shown, need, deadline).await,
+        }
+    }
+
+    /// Checks a read of `image`, which must come from a read barrier or from [`Self::recent`]. Returns the state to serve.
     pub(crate) async fn read<N: Node>(
         &self,
         node: &N,

@@ -6,8 +6,9 @@
 //! common names of certificates. A change of users or roles moves neither the keys' revision nor the watches that go on:
 //! those were judged when they were created, as in etcd.
 //!
-//! Where things are: `guard` is what the other services ask, `token` and `seen` are what callers show.
+//! Where things are: `guard` is what the other services ask, `freshness` chooses the state that it checks, `token` and `seen` are what callers show.
 
+mod freshness;
 mod guard;
 mod password;
 mod seen;
@@ -299,5 +300,7 @@ impl<N: Node> auth_server::Auth for Auth<N> {
     }
 }
 
+#[cfg(test)]
+mod stale_tests;
 #[cfg(test)]
 mod tests;

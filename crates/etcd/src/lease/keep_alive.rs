@@ -117,7 +117,7 @@ impl<N: Node> Keeper<N> {
         let lease = request.id;
         let deadline = Instant::now() + deadline::PATIENCE_MAX;
         let need = KvNeed::WriteLease(lease);
-        let required = guard.require(node, shown, &need, deadline);
+        let required = guard.require_for_keepalive(node, shown, &need, deadline);
         required.await.map_err(error::denied)?;
         let time = node.renew_lease(connection, lease, deadline).await;
         let time = time.map_err(|unavailable| error::unavailable(&unavailable))?;

@@ -171,6 +171,8 @@ where
 }
 
 #[cfg(test)]
+mod auth_tests;
+#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;

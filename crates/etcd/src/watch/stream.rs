@@ -64,6 +64,8 @@ pub(super) struct WatchStream<N, R> {
     outgoing: Outgoing,
     progress: Progress,
     ticks: Interval,
+    /// A watch was created while no leader could confirm that authentication is off.
+    has_unconfirmed_watch: bool,
     is_over: bool,
 }
 
@@ -101,6 +103,7 @@ where
             outgoing: Outgoing::default(),
             progress: Progress::default(),
             ticks,
+            has_unconfirmed_watch: false,
             is_over: false,
         }
     }
@@ -109,6 +112,10 @@ where
     pub(super) async fn next(&mut self) -> Option<Result<WatchResponse, Status>> {
         while !self.is_over {
             if let Some(response) = self.outgoing.next(&mut self.watches) {
+                if self.has_unconfirmed_watch && self.may_need_login() {
+                    self.is_over = true;
+                    return Some(Err(error::watches_unauthorized()));
+                }
                 return Some(Ok(response));
             }
             self.report_progress();
@@ -129,8 +136,9 @@ where
             Happened::Asked(Some(Err(broken))) => return Err(error::unread(broken)),
             Happened::Asked(Some(Ok(request))) => match request.request_union {
                 Some(RequestUnion::CreateRequest(create)) => {
-                    let permitted = self.who().permitted(&create).await;
-                    self.create(&create, permitted)?;
+                    let checked = self.caller().check(&create).await?;
+                    self.has_unconfirmed_watch |= !checked.is_confirmed;
+                    self.create(&create, checked.permitted)?;
                 }
                 Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id)?,
                 Some(RequestUnion::ProgressRequest(_)) => self.progress.ask(self.image()?.kv_revision()),
@@ -184,13 +192,20 @@ where
         }
     }
 
-    /// Who has opened the stream; `None` while that does not matter.
-    fn who(&self) -> Who<N> {
-        let Surroundings {
-            node, guard, shown, ..
-        } = &self.around;
-        let is_asked = node.auth_is_on();
-        Who(is_asked.then(|| (node.clone(), guard.clone(), shown.clone())))
+    fn caller(&self) -> Caller<N> {
+        Caller {
+            node: self.around.node.clone(),
+            guard: self.around.guard.clone(),
+            shown: self.around.shown.clone(),
+        }
+    }
+
+    /// Reads the state itself, because [`Node::auth_is_on`] can trail the events of a batch that is being applied.
+    fn may_need_login(&self) -> bool {
+        match self.image() {
+            Ok(image) => image.kv_auth().is_on(),
+            Err(_) => true,
+        }
     }
 
     fn create(&mut self, request: &WatchCreateRequest, permitted: Result<(), NoWatch>) -> Result<(), Status> {
@@ -331,15 +346,24 @@ where
     }
 }
 
-/// See [`WatchStream::who`].
-struct Who<N>(Option<(N, Guard, Credentials)>);
+/// The client that opened a stream.
+struct Caller<N> {
+    node: N,
+    guard: Guard,
+    shown: Credentials,
+}
 
-impl<N: Node> Who<N> {
-    /// Whether it may read what a watch is on.
-    async fn permitted(self, request: &WatchCreateRequest) -> Result<(), NoWatch> {
-        let Some((node, guard, shown)) = self.0 else {
-            return Ok(());
-        };
+/// The result of authorising a watch.
+struct Checked {
+    permitted: Result<(), NoWatch>,
+    /// Whether a leader confirmed the state that decided it.
+    is_confirmed: bool,
+}
+
+impl<N: Node> Caller<N> {
+    /// Checks that it may read the keys of a watch. An error ends the stream, so that the client retries.
+    async fn check(self, request: &WatchCreateRequest) -> Result<Checked, Status> {
+        let Self { node, guard, shown } = self;
         let first = Bytes::from_static(&[0]);
         let need = KvNeed::Read {
             key: match request.key.is_empty() {
@@ -349,8 +373,13 @@ impl<N: Node> Who<N> {
             range_end: &request.range_end,
         };
         let deadline = Instant::now() + PATIENCE_MAX;
-        let required = guard.require(&node, &shown, &need, deadline).await;
-        required.map_err(NoWatch::Denied)
+        let recent = guard.recent(&node, deadline).await;
+        let recent = recent.map_err(|unavailable| error::unavailable(&unavailable))?;
+        let admitted = guard.admit(&node, recent.image, &shown, &need, deadline).await;
+        Ok(Checked {
+            permitted: admitted.map(drop).map_err(NoWatch::Denied),
+            is_confirmed: recent.is_confirmed,
+        })
     }
 }
 

@@ -4,15 +4,16 @@ use quorate_api::authpb::Permission;
 use quorate_api::authpb::permission::Type;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthStatusRequest,
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest,
-    AuthenticateRequest, PutRequest, RangeRequest,
+    AuthenticateRequest, PutRequest, RangeRequest, SnapshotRequest, StatusRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, soon};
+use crate::cluster::{Cluster, soon, until};
 
 struct Clients {
     auth: Vec<AuthClient<Channel>>,
@@ -172,5 +173,51 @@ async fn a_token_outlives_the_replica_that_gave_it() {
         assert_eq!(clients.put(at, &one).await, Ok(()));
         assert_eq!(clients.get(at, &one, false).await, Ok(()));
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joining_replica_serves_nothing_without_a_login() {
+    let mut cluster = Cluster::start(3).await;
+    enabled(&cluster, 3).await;
+    let number = cluster.join().await;
+    let channel = cluster.channel(number);
+    let read = RangeRequest {
+        key: "k".into(),
+        serializable: true,
+        ..RangeRequest::default()
+    };
+    until("the replica knows that authentication is on", || async {
+        let (mut kv, mut maintenance) = (
+            KvClient::new(channel.clone()),
+            MaintenanceClient::new(channel.clone()),
+        );
+        let (range, snapshot) =
+            tokio::join!(kv.range(read.clone()), maintenance.snapshot(SnapshotRequest {}));
+        let errors = [range.map(drop).unwrap_err(), snapshot.map(drop).unwrap_err()];
+        let is_denied = |status: &Status| status.message().ends_with("user name is empty");
+        errors.iter().all(is_denied).then_some(())
+    })
+    .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_authentication_probes_and_serializable_reads_need_no_leader() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.settled().await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    cluster.stop_one(3 - leader - follower).await;
+    cluster.stop_one(follower).await;
+    let channel = cluster.channel(leader);
+    soon(MaintenanceClient::new(channel.clone()).status(StatusRequest {}))
+        .await
+        .unwrap();
+    let read = RangeRequest {
+        key: "k".into(),
+        serializable: true,
+        ..RangeRequest::default()
+    };
+    soon(KvClient::new(channel).range(read)).await.unwrap();
     cluster.stop().await;
 }

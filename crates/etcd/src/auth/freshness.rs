@@ -1,0 +1,116 @@
+//! Finds a state that is current enough to authorise a request.
+//!
+//! The local state of a replica that is joining, restarting or lagging can predate `auth enable`, or a revocation. Only
+//! a read barrier shows that it does not.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_replica::Unavailable;
+use quorate_replica::machine::{Image, KV_ROOT};
+use tokio::time::{Instant, sleep_until};
+
+use crate::node::Node;
+
+/// How long one barrier covers local reads and new watches. A client gains only what it could have had by calling this much
+/// earlier, because a read is authorised against the state that it is served from, and an open watch is not checked again.
+pub(super) const BARRIER_VALID_FOR: Duration = Duration::from_millis(250);
+/// How long barriers must have failed before an unconfirmed state is used. By then a restarted replica has heard from a
+/// reachable leader, and knows whether it is behind.
+pub(super) const FALLBACK_AFTER: Duration = Duration::from_secs(1);
+/// After that, each request still tries a barrier for this long.
+const RETRY_FOR: Duration = Duration::from_millis(50);
+
+/// A state for a request that does not have to be linearizable.
+pub(crate) struct Recent {
+    pub(crate) image: Image,
+    /// False if no leader could be reached to confirm it.
+    pub(crate) is_confirmed: bool,
+}
+
+/// The outcome of a replica's latest read barriers.
+#[derive(Default)]
+pub(super) struct Freshness(Mutex<Barriers>);
+
+#[derive(Default)]
+struct Barriers {
+    /// When the latest successful one began.
+    passed: Option<Instant>,
+    /// Since when requests have waited for the next success.
+    waiting_since: Option<Instant>,
+}
+
+impl Freshness {
+    /// A state that includes everything acknowledged before this call.
+    pub(super) async fn current<N: Node>(&self, node: &N, deadline: Instant) -> Result<Image, Unavailable> {
+        let began = Instant::now();
+        let image = node.read(deadline).await?;
+        let mut barriers = self.barriers();
+        barriers.passed = barriers.passed.max(Some(began));
+        barriers.waiting_since = None;
+        Ok(image)
+    }
+
+    /// Whether the state has been current at some time since this replica started.
+    pub(super) fn was_current(&self) -> bool {
+        self.barriers().passed.is_some()
+    }
+
+    /// A state that was current within [`BARRIER_VALID_FOR`].
+    pub(super) async fn recent<N: Node>(&self, node: &N, deadline: Instant) -> Result<Image, Unavailable> {
+        match self.is_valid() {
+            true => node.read_stale(),
+            false => self.current(node, deadline).await,
+        }
+    }
+
+    /// Like [`Self::recent`], but a cluster that does not use authentication stays readable without a leader.
+    pub(super) async fn recent_or_local<N: Node>(
+        &self,
+        node: &N,
+        deadline: Instant,
+    ) -> Result<Recent, Unavailable> {
+        let confirmed = |image| Recent {
+            image,
+            is_confirmed: true,
+        };
+        if !self.is_valid() && fallback(node).is_some() {
+            let now = Instant::now();
+            let fallback_at = *self.barriers().waiting_since.get_or_insert(now) + FALLBACK_AFTER;
+            let give_up_at = fallback_at.max(now + RETRY_FOR).min(deadline);
+            if let Ok(image) = self.current(node, give_up_at).await {
+                return Ok(confirmed(image));
+            }
+            // The caller chooses the deadline, so a short one must not bring the fallback forward.
+            if fallback_at <= deadline {
+                sleep_until(fallback_at).await;
+                if let Some(image) = fallback(node) {
+                    return Ok(Recent {
+                        image,
+                        is_confirmed: false,
+                    });
+                }
+            }
+        }
+        self.recent(node, deadline).await.map(confirmed)
+    }
+
+    fn is_valid(&self) -> bool {
+        let passed = self.barriers().passed;
+        passed.is_some_and(|began| began.elapsed() < BARRIER_VALID_FOR)
+    }
+
+    fn barriers(&self) -> MutexGuard<'_, Barriers> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The local state, unless it is known to be old or has the root user, which must be added before `auth enable`.
+fn fallback<N: Node>(node: &N) -> Option<Image> {
+    if node.is_behind() {
+        return None;
+    }
+    let image = node.read_stale().ok()?;
+    let has_root = image.kv_auth().user(KV_ROOT).is_some();
+    (!has_root).then_some(image)
+}

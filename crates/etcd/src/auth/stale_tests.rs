@@ -1,0 +1,174 @@
+//! Requests to a replica whose local state is older than the cluster's.
+
+use std::time::Duration;
+
+use quorate_api::etcdserverpb::cluster_server::Cluster as _;
+use quorate_api::etcdserverpb::kv_server::Kv as _;
+use quorate_api::etcdserverpb::maintenance_server::Maintenance as _;
+use quorate_api::etcdserverpb::{
+    AlarmRequest, CompactionRequest, HashKvRequest, HashRequest, MemberListRequest, MemberRemoveRequest,
+    MoveLeaderRequest, RangeRequest, SnapshotRequest,
+};
+use quorate_replica::Unavailable;
+use quorate_replica::machine::{Command, KvAuthChange, KvNeed};
+use quorate_types::Term;
+use tokio::time::{Instant, advance};
+use tonic::{Request, Status};
+
+use super::freshness::{BARRIER_VALID_FOR, FALLBACK_AFTER};
+use super::testing::{by, enable};
+use super::{Credentials, Guard};
+use crate::cluster::Cluster;
+use crate::convert::member::Scheme;
+use crate::error;
+use crate::kv::Kv;
+use crate::maintenance::Maintenance;
+use crate::testing::{Memory, get_request};
+
+const CALLS: [&str; 10] = [
+    "Range",
+    "Compact",
+    "Snapshot",
+    "Hash",
+    "HashKV",
+    "Alarm",
+    "MoveLeader",
+    "MemberRemove",
+    "MemberList",
+    "LeaseKeepAlive",
+];
+
+fn with_a_key() -> Memory {
+    let node = Memory::new();
+    node.put(&[("a", "secret")]);
+    node
+}
+
+fn lose_leader(node: &Memory) {
+    node.breaks(Unavailable::NotLeader {
+        term: Term(3),
+        leader: None,
+    });
+}
+
+fn serializable(user: &str) -> Request<RangeRequest> {
+    by(
+        user,
+        RangeRequest {
+            serializable: true,
+            ..get_request("a")
+        },
+    )
+}
+
+/// Makes a call without credentials, as the first one after the replica's start.
+async fn call(node: &Memory, name: &str) -> Result<(), Status> {
+    let guard = Guard::new();
+    let kv = Kv::new(node.clone(), guard.clone());
+    let maintenance = Maintenance::new(node.clone(), guard.clone());
+    let cluster = Cluster {
+        node: node.clone(),
+        guard: guard.clone(),
+        scheme: Scheme::Http,
+    };
+    match name {
+        "Range" => kv.range(serializable("")).await.map(drop),
+        "Compact" => kv
+            .compact(by(
+                "",
+                CompactionRequest {
+                    revision: 2,
+                    physical: false,
+                },
+            ))
+            .await
+            .map(drop),
+        "Snapshot" => maintenance.snapshot(by("", SnapshotRequest {})).await.map(drop),
+        "Hash" => maintenance.hash(by("", HashRequest {})).await.map(drop),
+        "HashKV" => maintenance
+            .hash_kv(by("", HashKvRequest { revision: 0 }))
+            .await
+            .map(drop),
+        "Alarm" => maintenance.alarm(by("", AlarmRequest::default())).await.map(drop),
+        "MoveLeader" => maintenance
+            .move_leader(by("", MoveLeaderRequest { target_id: 1 }))
+            .await
+            .map(drop),
+        "MemberRemove" => cluster
+            .member_remove(by("", MemberRemoveRequest { id: 4 }))
+            .await
+            .map(drop),
+        "MemberList" => cluster
+            .member_list(by("", MemberListRequest { linearizable: true }))
+            .await
+            .map(drop),
+        "LeaseKeepAlive" => {
+            let (shown, need) = (Credentials::default(), KvNeed::WriteLease(7));
+            let required = guard.require_for_keepalive(node, &shown, &need, Instant::now());
+            required.await.map_err(error::denied)
+        }
+        other => panic!("no such call: {other}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
+    for name in CALLS {
+        let node = with_a_key();
+        node.lags(false);
+        enable(&node);
+        let status = call(&node, name).await.expect_err(name);
+        assert!(
+            status.message().ends_with("user name is empty"),
+            "{name}: {status:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_joining_replica_without_a_leader_serves_nothing() {
+    for name in CALLS {
+        let node = with_a_key();
+        node.lags(true);
+        enable(&node);
+        lose_leader(&node);
+        let status = call(&node, name).await.expect_err(name);
+        assert!(status.message().contains("leader"), "{name}: {status:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
+    let kv = Kv::new(with_a_key(), Guard::new());
+    enable(&kv.node);
+    kv.range(serializable("one")).await.expect("permitted");
+    kv.node.lags(false);
+    let (user, role) = ("one".to_owned(), "r".to_owned());
+    kv.node
+        .wrote([Command::KvAuth(KvAuthChange::RevokeRole { user, role })]);
+    advance(BARRIER_VALID_FOR).await;
+    let status = kv.range(serializable("one")).await.expect_err("revoked");
+    assert_eq!(status.message(), "etcdserver: permission denied");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
+    let kv = Kv::new(with_a_key(), Guard::new());
+    lose_leader(&kv.node);
+    let began = Instant::now();
+    let mut hurried = serializable("");
+    hurried.set_timeout(Duration::from_millis(10));
+    kv.range(hurried).await.expect_err("a leader may still turn up");
+    kv.range(serializable("")).await.expect("no users");
+    assert!(began.elapsed() >= FALLBACK_AFTER);
+    let began = Instant::now();
+    kv.range(serializable("")).await.expect("no users");
+    assert!(began.elapsed() < FALLBACK_AFTER, "only the first request waits");
+    call(&kv.node, "HashKV").await.expect("no users");
+
+    kv.node.works();
+    enable(&kv.node);
+    lose_leader(&kv.node);
+    let status = kv.range(serializable("root")).await.expect_err("unconfirmed");
+    assert_eq!(status.message(), "etcdserver: no leader");
+}
