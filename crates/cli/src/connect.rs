@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate_client::{Client, TlsFiles, v1};
+use quorate_client::{Client, Credentials, TlsFiles, v1};
 use tokio::runtime::Builder;
 
 use crate::exit::Failure;
@@ -49,6 +49,14 @@ pub(crate) struct Connection {
     #[arg(long, global = true, env = "QUORATE_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
+    /// The etcd user to log in as, if authentication is enabled: NAME:PASSWORD, or NAME with --password-file
+    #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME[:PASSWORD]")]
+    user: Option<String>,
+
+    /// A file that holds the password of --user
+    #[arg(long, global = true, env = "QUORATE_PASSWORD_FILE", value_name = "FILE")]
+    password_file: Option<PathBuf>,
+
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     output: Format,
@@ -82,9 +90,25 @@ impl Connection {
             Some(files) => client.tls(files),
             None => client,
         };
+        let client = match self.credentials()? {
+            Some(credentials) => client.credentials(credentials),
+            None => client,
+        };
         client
             .connect()
             .map_err(|error| Failure::Usage(format!("--{error}")))
+    }
+
+    fn credentials(&self) -> Result<Option<Credentials>, Failure> {
+        match (&self.user, self.password_file.as_deref()) {
+            (Some(user), file) => Credentials::parse(user, file)
+                .map(Some)
+                .map_err(|error| Failure::Usage(format!("--{error}"))),
+            (None, Some(_)) => Err(Failure::Usage(
+                "--password-file needs --user or QUORATE_USER".to_owned(),
+            )),
+            (None, None) => Ok(None),
+        }
     }
 
     fn tls(&self) -> Result<Option<TlsFiles>, Failure> {

@@ -76,6 +76,7 @@ impl From<Error> for Failure {
                     "{message}{cause}; check that --seeds lists Quorate replicas of this version"
                 ))
             }
+            Error::Denied { .. } => Self::Failed(format!("{message}; check --user or QUORATE_USER")),
             _ => Self::Failed(message),
         }
     }

@@ -12,7 +12,9 @@ use quorate_types::check_address;
 
 use crate::client::Client;
 use crate::core::Core;
+use crate::credentials::Credentials;
 use crate::error::Error;
+use crate::login::Login;
 
 /// How long a call may take when nothing else is said.
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
@@ -26,6 +28,7 @@ pub struct Builder {
     network: Arc<dyn Network>,
     deadline: Duration,
     tls: Option<ClientFiles>,
+    credentials: Option<Credentials>,
 }
 
 impl Builder {
@@ -35,6 +38,7 @@ impl Builder {
             network: Arc::new(Tcp),
             deadline: PATIENCE_DEFAULT,
             tls: None,
+            credentials: None,
         }
     }
 
@@ -50,6 +54,14 @@ impl Builder {
     #[must_use]
     pub fn tls(mut self, files: ClientFiles) -> Self {
         self.tls = Some(files);
+        self
+    }
+
+    /// Logs in as this etcd user when the cluster asks for a login, and again when the token expires. Without TLS, the
+    /// password is sent in the clear.
+    #[must_use]
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = Some(credentials);
         self
     }
 
@@ -92,7 +104,7 @@ impl Builder {
             Some(tls) => tls.network(self.network),
             None => self.network,
         };
-        let core = Core::start(self.seeds, network);
+        let core = Core::start(self.seeds, network, self.credentials.map(Login::new));
         if let Some(tls) = tls {
             core.keep_fresh(tls);
         }

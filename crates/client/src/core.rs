@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::catalog::Following;
 use crate::counter::Counter;
+use crate::login::Login;
 use crate::once::Once;
 use crate::topology::{Topology, closed, keep_links};
 
@@ -45,8 +46,8 @@ impl Drop for Handle {
 
 impl Core {
     /// Starts looking for the cluster. Must be called in a tokio runtime.
-    pub(crate) fn start(seeds: Vec<String>, network: Arc<dyn Network>) -> Arc<Self> {
-        let topology = Arc::new(Topology::new(seeds));
+    pub(crate) fn start(seeds: Vec<String>, network: Arc<dyn Network>, login: Option<Login>) -> Arc<Self> {
+        let topology = Arc::new(Topology::new(seeds, login));
         let core = Arc::new(Self {
             topology: Arc::clone(&topology),
             began: Instant::now(),

@@ -39,6 +39,12 @@ pub enum Error {
         /// What is wrong with the field.
         message: String,
     },
+    /// The request needs a login or the root role, or the password is wrong. It was not executed.
+    #[error("{message}")]
+    Denied {
+        /// What is missing.
+        message: String,
+    },
     /// The server does not speak the protocol that this client expects: it is another program or an
     /// incompatible version.
     #[error("{message}")]
@@ -108,6 +114,9 @@ impl Error {
                 why: why.clone(),
             },
             Self::Invalid { field, message } => Self::invalid(field, message),
+            Self::Denied { message } => Self::Denied {
+                message: message.clone(),
+            },
             Self::Protocol { message, .. } => Self::protocol(message),
         }
     }
@@ -117,7 +126,9 @@ impl Error {
     pub fn reason(&self) -> Option<v1::Reason> {
         match self {
             Self::Refused { reason, .. } => Some(*reason),
-            Self::Unavailable { .. } | Self::Invalid { .. } | Self::Protocol { .. } => None,
+            Self::Unavailable { .. } | Self::Invalid { .. } | Self::Denied { .. } | Self::Protocol { .. } => {
+                None
+            }
         }
     }
 }

@@ -2,46 +2,87 @@
 //!
 //! Promises: an answer of any bytes is an error at worst. tonic (0.14) panics on a `grpc-status-details-bin` that is
 //! not base64, in the task of the caller, so that header is checked here first and dropped when it is broken: the
-//! status stays, its details are lost. Left out on purpose: finding replicas, retries, deadlines.
+//! status stays, its details are lost. It also adds the client's token to each request, and logs in when a
+//! replica asks for that.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::TryFutureExt;
-use futures_util::future::MapOk;
+use futures_util::future::BoxFuture;
 use http_body::Frame;
+use quorate_api::etcdserverpb::AuthenticateRequest;
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Body as HttpBody, Bytes, Service, http};
 use tonic::transport::Channel;
-use tonic::transport::channel::ResponseFuture;
+
+use crate::login::Login;
 
 /// Largest answer that is read, bytes: a page of a listing with the largest rows.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const DETAILS: &str = "grpc-status-details-bin";
 
-/// See the module. Clones share one connection.
+/// A connection to one replica. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Wire(Channel);
+pub(crate) struct Wire {
+    channel: Channel,
+    login: Option<Arc<Login>>,
+}
 
 impl Wire {
-    pub(crate) fn new(channel: Channel) -> Self {
-        Self(channel)
+    pub(crate) fn new(channel: Channel, login: Option<Arc<Login>>) -> Self {
+        Self { channel, login }
     }
 }
 
 impl Service<http::Request<Body>> for Wire {
     type Response = http::Response<Checked>;
     type Error = tonic::transport::Error;
-    type Future = MapOk<ResponseFuture, fn(http::Response<Body>) -> http::Response<Checked>>;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Service::poll_ready(&mut self.0, cx)
+        Service::poll_ready(&mut self.channel, cx)
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        Service::call(&mut self.0, request).map_ok(check_response)
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        let Some(login) = self.login.clone() else {
+            return Box::pin(Service::call(&mut self.channel, request).map_ok(check_response));
+        };
+        let token = login.token();
+        if let Some(token) = &token {
+            request.headers_mut().insert("token", token.clone());
+        }
+        let response = Service::call(&mut self.channel, request);
+        let channel = self.channel.clone();
+        Box::pin(async move {
+            let mut response = response.await?;
+            if needs_login(response.headers()) {
+                let status = login.renew(token, authenticate(channel, login.request())).await;
+                response = status.into_http();
+            }
+            Ok::<_, tonic::transport::Error>(check_response(response))
+        })
     }
+}
+
+/// Whether a replica, and not a proxy, responded with `UNAUTHENTICATED`.
+fn needs_login(headers: &http::HeaderMap) -> bool {
+    headers.get("grpc-status").is_some_and(|code| code == "16") && headers.contains_key("quorate-outcome")
+}
+
+fn authenticate(
+    channel: Channel,
+    request: AuthenticateRequest,
+) -> BoxFuture<'static, Result<String, Status>> {
+    Box::pin(async move {
+        let mut client = AuthClient::new(Wire::new(channel, None));
+        let response = client.authenticate(request).await;
+        response.map(|response| response.into_inner().token)
+    })
 }
 
 fn check_response(mut response: http::Response<Body>) -> http::Response<Checked> {
@@ -64,12 +105,12 @@ pub(crate) struct Checked(Body);
 
 impl HttpBody for Checked {
     type Data = Bytes;
-    type Error = tonic::Status;
+    type Error = Status;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, tonic::Status>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let mut polled = Pin::new(&mut self.0).poll_frame(cx);
         if let Poll::Ready(Some(Ok(frame))) = &mut polled
             && let Some(trailers) = frame.trailers_mut()
@@ -146,7 +187,7 @@ mod tests {
             check(&mut headers);
             assert_eq!(headers.contains_key(DETAILS), *kept, "{name}");
             // Whatever is kept, tonic reads without a panic.
-            let status = tonic::Status::from_header_map(&headers).expect("a status");
+            let status = Status::from_header_map(&headers).expect("a status");
             assert_eq!(status.code(), tonic::Code::Unavailable, "{name}");
         }
     }

@@ -81,6 +81,7 @@ mod node;
 mod testing;
 mod watch;
 
+pub use auth::{Denied, TokenChecker};
 pub use convert::member::Scheme;
 pub use group::{Group, Progress, Roster, StateFile};
 pub use lease::policy::{LeasePolicy, LeasePolicyError, ORPHAN_GRACE_MIN};
@@ -127,11 +128,12 @@ pub fn routes(
     node: Replica,
     scheme: Scheme,
     settings: &Settings,
+    tokens: &TokenChecker,
     ending: &CancellationToken,
     tasks: &TaskTracker,
 ) -> Routes {
     let bytes_max = limits::MESSAGE_BYTES_MAX;
-    let guard = auth::Guard::new();
+    let guard = tokens.guard.clone();
     let watch = Arc::new(watch::Watch::new(node.clone(), guard.clone(), ending.clone()));
     tasks.spawn(watch.work());
     let lease = lease::Lease::new(node.clone(), guard.clone(), ending.clone(), &settings.leases);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_etcd::LeasePolicy;
+use quorate_etcd::{LeasePolicy, TokenChecker};
 use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
 use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
 use quorate_server::{Life, Options, Server};
@@ -16,6 +16,7 @@ use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::auth::EtcdUsers;
 use crate::coordinator::Coordinator;
 use crate::error::StartError;
 use crate::listen::{self, Bound};
@@ -292,10 +293,19 @@ impl Builder {
             Some(_) => quorate_etcd::Scheme::Https,
             None => quorate_etcd::Scheme::Http,
         };
+        let tokens = TokenChecker::new(replica.clone());
+        let users = Arc::new(EtcdUsers(tokens.clone()));
         let etcd = |life: &Life| {
-            quorate_etcd::routes(replica.clone(), scheme, &self.etcd, &life.ending, &life.tasks)
+            quorate_etcd::routes(
+                replica.clone(),
+                scheme,
+                &self.etcd,
+                &tokens,
+                &life.ending,
+                &life.tasks,
+            )
         };
-        let server = Server::start(replica.clone(), listeners, self.options, etcd);
+        let server = Server::start(replica.clone(), listeners, self.options, users, etcd);
         tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
         let mut tasks = JoinSet::new();
         if let Some(tls) = tls {

@@ -32,6 +32,7 @@
 //! # }
 //! ```
 
+mod auth;
 mod builder;
 mod coordinator;
 mod error;

@@ -61,13 +61,17 @@
 //!
 //! Had node 2 executed the write before it died, the last answer would be the same: sequence 42 is executed once.
 
+use std::sync::Arc;
+
 use quorate_api::v1;
 use quorate_replica::machine::{Image, Reply};
 use quorate_replica::{Leadership, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
+use crate::auth::Authorizer;
 use crate::convert::read::Read;
 use crate::convert::write::{Proposal, Write};
 use crate::{deadline, status};
@@ -80,13 +84,15 @@ const LEADER_CONTACT_MS: &str = "quorate-leader-contact-ms";
 pub(crate) struct Led {
     replica: Replica,
     leadership: watch::Receiver<Leadership>,
+    authorizer: Arc<dyn Authorizer>,
 }
 
 impl Led {
-    pub(crate) fn new(replica: Replica) -> Self {
+    pub(crate) fn new(replica: Replica, authorizer: Arc<dyn Authorizer>) -> Self {
         Self {
             leadership: replica.leadership(),
             replica,
+            authorizer,
         }
     }
 
@@ -97,6 +103,12 @@ impl Led {
     /// Who leads, now.
     pub(crate) fn leadership(&self) -> Leadership {
         self.leadership.borrow().clone()
+    }
+
+    /// Fails unless authentication is off or the caller has the root role.
+    pub(crate) async fn require_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<(), Status> {
+        let required = self.authorizer.require_root(metadata, deadline).await;
+        required.map_err(|rejection| status::rejected(&rejection))
     }
 
     /// Fails at once when another replica leads.

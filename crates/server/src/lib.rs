@@ -11,6 +11,7 @@
 //! `http` is the HTTP side, `server` puts everything on its listeners.
 
 mod accept;
+mod auth;
 mod convert;
 mod deadline;
 mod ended;
@@ -23,4 +24,5 @@ mod service;
 mod session;
 mod status;
 
+pub use auth::{Authorizer, Rejection};
 pub use server::{Life, Listeners, Options, Server};

@@ -22,6 +22,7 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::accept::accept;
+use crate::auth::Authorizer;
 use crate::ended::{Seen, judge};
 use crate::http;
 use crate::leader::Led;
@@ -96,6 +97,7 @@ impl Server {
         replica: Replica,
         listeners: Listeners,
         options: Options,
+        authorizer: Arc<dyn Authorizer>,
         beside: impl FnOnce(&Life) -> Routes,
     ) -> Self {
         let runtime = options.runtime.clone();
@@ -111,7 +113,7 @@ impl Server {
         let attachments = Arc::new(Attachments::new(server.tasks.clone()));
         let (settled, settles) = watch::channel(Leadership::default());
         let services = Services {
-            led: Led::new(replica.clone()),
+            led: Led::new(replica.clone(), authorizer),
             attachments: Arc::clone(&attachments),
             ending: server.ending.clone(),
             settled: settles,

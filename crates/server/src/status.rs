@@ -13,6 +13,7 @@ use quorate_types::Term;
 use quorate_types::limits::REQUEST_BYTES_MAX;
 use tonic::{Code, Status};
 
+use crate::auth::Rejection;
 use crate::convert::Malformed;
 use crate::convert::which::NoWorker;
 
@@ -48,6 +49,20 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         milvus_code: refusal.milvus_code(),
     };
     status_with_detail(code(reason), refusal.to_string(), Kind::Refused(refused))
+}
+
+/// The caller is not authorised. The code tells why: a new `Reason` would break clients that match on all of them.
+pub(crate) fn rejected(rejection: &Rejection) -> Status {
+    let (code, message) = match rejection {
+        Rejection::NoToken => (
+            Code::Unauthenticated,
+            "authentication is enabled, and this request needs a login",
+        ),
+        Rejection::InvalidToken => (Code::Unauthenticated, "the token is invalid or has expired"),
+        Rejection::NotRoot => (Code::PermissionDenied, "this request needs the root role"),
+        Rejection::Unavailable(why) => return unavailable(why),
+    };
+    status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
 
 /// No worker is meant, or more than one.

@@ -41,7 +41,7 @@ pub(crate) fn check_text(text: &str) -> Result<(), String> {
 pub(crate) fn variables() -> Vec<String> {
     let others = SEEDS_VARIABLES
         .into_iter()
-        .chain(["QUORATE_CONFIG"])
+        .chain(["QUORATE_CONFIG", "QUORATE_USER", "QUORATE_PASSWORD_FILE"])
         .map(str::to_owned);
     table::SETTINGS
         .iter()

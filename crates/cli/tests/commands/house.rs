@@ -105,6 +105,8 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
         .env_remove("QUORATE_TLS_CA")
         .env_remove("QUORATE_TLS_CERT")
         .env_remove("QUORATE_TLS_KEY")
+        .env_remove("QUORATE_USER")
+        .env_remove("QUORATE_PASSWORD_FILE")
         .stdin(Stdio::null());
     command
 }

@@ -246,7 +246,9 @@ impl Core {
             Verdict::ClientUnknown => return Err(Stop::Unnumbered { client: true }),
             Verdict::RequestForgotten => return Err(Stop::Unnumbered { client: false }),
             // An earlier attempt may have been executed; only the cluster's own decision tells.
-            Verdict::Final(Error::Invalid { .. }) | Verdict::Foreign(_) if unknown_before => {
+            Verdict::Final(Error::Invalid { .. } | Error::Denied { .. }) | Verdict::Foreign(_)
+                if unknown_before =>
+            {
                 router.failed(route)
             }
             Verdict::Final(error) => return Err(Stop::Error(error)),

@@ -75,6 +75,11 @@ impl Verdict {
                 shortened(&malformed.field),
                 shortened(status.message()),
             )),
+            Kind::Refused(_) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+                Self::Final(Error::Denied {
+                    message: shortened(status.message()),
+                })
+            }
             Kind::Refused(refused) => match refused.reason() {
                 v1::Reason::ClientUnknown => Self::ClientUnknown,
                 v1::Reason::RequestForgotten => Self::RequestForgotten,

@@ -62,7 +62,8 @@ async fn attend(
         Err(error) => return format!("is not a valid address ({error})"),
     };
     let mishap = Mishap::default();
-    let wire = Wire::new(connect_lazy_noting(&endpoint, Arc::clone(network), &mishap));
+    let channel = connect_lazy_noting(&endpoint, Arc::clone(network), &mishap);
+    let wire = Wire::new(channel, topology.login.clone());
     let mut client = v1::cluster_client::ClusterClient::new(wire.clone());
     let link = topology.next_link();
     let opening = async {

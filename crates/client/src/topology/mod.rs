@@ -28,6 +28,7 @@ pub use answer::Leader;
 use belief::Beliefs;
 pub(crate) use inquiry::LATE_AFTER;
 
+use crate::login::Login;
 use crate::wire::Wire;
 
 /// Addresses that are dialled at once, at most: a hostile answer must not make thousands. Later ones are left out.
@@ -72,6 +73,8 @@ pub(crate) struct Topology {
     urgency: watch::Sender<u64>,
     /// Told of each answer of the leader that is late.
     late: Notify,
+    /// Shared by all connections.
+    login: Option<Arc<Login>>,
 }
 
 #[derive(Debug)]
@@ -83,7 +86,7 @@ struct State {
 }
 
 impl Topology {
-    pub(crate) fn new(seeds: impl IntoIterator<Item = String>) -> Self {
+    pub(crate) fn new(seeds: impl IntoIterator<Item = String>, login: Option<Login>) -> Self {
         let beliefs = Beliefs::new(seeds);
         Self {
             wanted: watch::Sender::new(beliefs.wanted()),
@@ -97,6 +100,7 @@ impl Topology {
             leaders: watch::Sender::new(None),
             urgency: watch::Sender::new(0),
             late: Notify::new(),
+            login: login.map(Arc::new),
         }
     }
 

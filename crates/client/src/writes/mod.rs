@@ -196,7 +196,7 @@ impl Writes {
                 order.numbers += 1;
                 order.number = self.client.core().number(deadline).await?;
             }
-            Verdict::Final(Error::Invalid { .. }) | Verdict::Foreign(_) if unknown => {
+            Verdict::Final(Error::Invalid { .. } | Error::Denied { .. }) | Verdict::Foreign(_) if unknown => {
                 return Err(Error::Unavailable {
                     outcome: Outcome::Unknown,
                     why: format!(

@@ -39,12 +39,12 @@ impl Credentials {
     }
 }
 
-/// Why a call is refused.
+/// Why a request is not authorised.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Denied {
-    /// Its token is none, or no longer.
+pub enum Denied {
+    /// Its token is invalid or has expired.
     Token,
-    /// Its user may not, or there is none.
+    /// It has no token, or its user lacks the permission.
     Rule(KvAuthRule),
     /// There is no current state to check it against.
     Unavailable(Unavailable),

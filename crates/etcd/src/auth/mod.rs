@@ -8,6 +8,7 @@
 //!
 //! Where things are: `guard` is what the other services ask, `freshness` chooses the state that it checks, `token` and `seen` are what callers show.
 
+mod checker;
 mod freshness;
 mod guard;
 mod password;
@@ -41,7 +42,9 @@ use tonic::{Request, Response, Status};
 use crate::convert::auth as convert;
 use crate::node::Node;
 use crate::{deadline, error};
-pub(crate) use guard::{Credentials, Denied, Guard};
+pub use checker::TokenChecker;
+pub use guard::Denied;
+pub(crate) use guard::{Credentials, Guard};
 use password::Passwords;
 
 /// What a call ends with.

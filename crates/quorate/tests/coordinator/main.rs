@@ -1,6 +1,7 @@
 //! Whole coordinators in one process, over real sockets, talked to by the real client and by hand.
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod access;
 mod bad_input;
 mod catalog;
 mod cluster;
@@ -12,6 +13,7 @@ mod health;
 mod hostile;
 mod http;
 mod lifecycle;
+mod login;
 mod once;
 mod proxy;
 mod redirect;

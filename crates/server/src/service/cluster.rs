@@ -101,6 +101,7 @@ impl v1::cluster_server::Cluster for Cluster {
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Answer<v1::TransferLeadershipResponse> {
         let deadline = deadline::of(request.metadata());
+        self.led.require_root(request.metadata(), deadline).await?;
         let to = cluster::successor(request.get_ref());
         self.led.here()?;
         let now = self.led.replica().hand_over(to, deadline).await;

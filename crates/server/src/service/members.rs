@@ -14,6 +14,7 @@ pub(super) struct Members(pub(super) Led);
 impl v1::members_server::Members for Members {
     async fn change(&self, request: Request<v1::ChangeMembersRequest>) -> Answer<v1::ChangeMembersResponse> {
         let deadline = deadline::of(request.metadata());
+        self.0.require_root(request.metadata(), deadline).await?;
         let change = member::change(request.into_inner()).map_err(status::malformed)?;
         self.0.here()?;
         let changed = tokio::time::timeout_at(deadline, self.0.replica().change_members(change)).await;

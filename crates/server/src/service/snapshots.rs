@@ -54,9 +54,13 @@ impl v1::snapshots_server::Snapshots for Snapshots {
     type SaveStream = Messages<v1::SaveSnapshotResponse>;
 
     async fn save(&self, request: Request<v1::SaveSnapshotRequest>) -> Answer<Self::SaveStream> {
+        let deadline = deadline::of(request.metadata());
+        self.led.require_root(request.metadata(), deadline).await?;
         self.led.here()?;
-        let saving = self.begin(deadline::of(request.metadata())).await;
+        let saving = self.begin(deadline).await;
         let saving = saving.map_err(|unavailable| status::unavailable(&unavailable))?;
+        // Authentication may have been enabled since the first check, and the backup would then hold the token secret.
+        self.led.require_root(request.metadata(), deadline).await?;
         let messages = stream::unfold(saving, |mut saving| async move {
             let message = saving.next().await?;
             Some((message, saving))

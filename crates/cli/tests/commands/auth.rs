@@ -1,0 +1,55 @@
+//! Commands against a cluster with authentication enabled.
+
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
+
+use crate::house::{House, run};
+
+async fn enable_auth(house: &House) {
+    let address = format!("http://{}", house.cluster.seeds()[0]);
+    let mut auth = AuthClient::connect(address).await.unwrap();
+    let add = AuthUserAddRequest {
+        name: "root".to_owned(),
+        password: "se:cret".to_owned(),
+        ..AuthUserAddRequest::default()
+    };
+    auth.user_add(add).await.unwrap();
+    let grant = AuthUserGrantRoleRequest {
+        user: "root".to_owned(),
+        role: "root".to_owned(),
+    };
+    auth.user_grant_role(grant).await.unwrap();
+    auth.auth_enable(AuthEnableRequest {}).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
+    let house = House::of(1).await;
+    enable_auth(&house).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (backup, file) = (directory.path().join("b.snap"), directory.path().join("password"));
+    std::fs::write(&file, "se:cret\r\n").unwrap();
+    let file = file.to_str().unwrap();
+    let save = ["snapshot", "save", backup.to_str().unwrap(), "--force"];
+
+    let failures: [(&[&str], i32, &str); 4] = [
+        (&[], 1, "needs a login; check --user"),
+        (&["--user", "root:guess"], 1, "wrong user name or password"),
+        (&["--user", "root"], 2, "--user: no password"),
+        (&["--password-file", file], 2, "--password-file needs --user"),
+    ];
+    for (flags, code, want) in failures {
+        let arguments = [&save[..], flags].concat();
+        let output = house.say(&arguments);
+        output.assert_failed(code, &arguments);
+        assert!(output.err.contains(want) && !backup.exists(), "{output:?}");
+    }
+
+    house.works(&[&save[..], &["--user", "root:se:cret"][..]].concat());
+    house.works(&[&save[..], &["--user", "root", "--password-file", file][..]].concat());
+    let mut command = house.command(&save);
+    command.env("QUORATE_USER", "root:se:cret");
+    let output = run(command);
+    assert_eq!((output.code, output.err.as_str()), (Some(0), ""));
+    assert!(backup.exists());
+}

@@ -1,0 +1,133 @@
+//! A user's name and password, and where they come from.
+
+use std::env::{self, VarError};
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use crate::error::Error;
+
+const USER_VARIABLE: &str = "QUORATE_USER";
+const PASSWORD_FILE_VARIABLE: &str = "QUORATE_PASSWORD_FILE";
+/// A larger file is the wrong file.
+const PASSWORD_FILE_BYTES_MAX: u64 = 4096;
+
+/// The name and password of an etcd user, for [`Builder::credentials`](crate::Builder::credentials).
+#[derive(Clone, PartialEq, Eq)]
+pub struct Credentials {
+    pub(crate) name: String,
+    pub(crate) password: String,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Credentials {
+    /// Uses the name and the password as they are.
+    #[must_use]
+    pub fn new(name: impl Into<String>, password: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            password: password.into(),
+        }
+    }
+
+    /// Parses `name:password`, or `name` together with a file that holds the password. The password may contain colons. A
+    /// byte order mark and line endings at the end of the file are not part of it.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the name or the password is missing, the password is given twice, or the file cannot be
+    /// read. The message never contains the password.
+    pub fn parse(user: &str, password_file: Option<&Path>) -> Result<Self, Error> {
+        let (name, password) = match (user.split_once(':'), password_file) {
+            (Some((name, password)), None) => (name, password.to_owned()),
+            (None, Some(path)) => (user, read_password(path)?),
+            (Some(_), Some(_)) => {
+                return Err(Error::invalid("user", "with a password file, give only the name"));
+            }
+            (None, None) => {
+                return Err(Error::invalid(
+                    "user",
+                    "no password; write NAME:PASSWORD, or give a password file",
+                ));
+            }
+        };
+        if name.is_empty() {
+            return Err(Error::invalid("user", "the name is empty"));
+        }
+        Ok(Self::new(name, password))
+    }
+
+    /// Reads `QUORATE_USER` and `QUORATE_PASSWORD_FILE` as the command line does. Returns `None` if neither is set.
+    ///
+    /// # Errors
+    /// As [`Self::parse`], or [`Error::Invalid`] if only the file is set.
+    pub fn from_env() -> Result<Option<Self>, Error> {
+        let user = variable(USER_VARIABLE)?;
+        let file = variable(PASSWORD_FILE_VARIABLE)?;
+        match (user, file) {
+            (Some(user), file) => Self::parse(&user, file.as_deref().map(Path::new)).map(Some),
+            (None, Some(_)) => Err(Error::invalid(
+                USER_VARIABLE,
+                "not set, although a password file is",
+            )),
+            (None, None) => Ok(None),
+        }
+    }
+}
+
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Result<Option<String>, Error> {
+    match env::var(name) {
+        Ok(value) => Ok(Some(value).filter(|value| !value.trim().is_empty())),
+        Err(VarError::NotPresent) => Ok(None),
+        Err(VarError::NotUnicode(_)) => Err(Error::invalid(name, "the value is not UTF-8")),
+    }
+}
+
+fn read_password(path: &Path) -> Result<String, Error> {
+    let invalid = |why: &str| Error::invalid("password-file", format!("{}: {why}", path.display()));
+    let mut text = String::new();
+    let read =
+        File::open(path).and_then(|file| file.take(PASSWORD_FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    let bytes = read.map_err(|error| invalid(&error.to_string()))?;
+    if bytes as u64 > PASSWORD_FILE_BYTES_MAX {
+        return Err(invalid("the file is too large for a password"));
+    }
+    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+        "" => Err(invalid("the file is empty")),
+        password => Ok(password.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_password_follows_the_first_colon_and_is_never_shown() {
+        let parsed = Credentials::parse("root:se:cret ", None).unwrap();
+        assert_eq!(parsed, Credentials::new("root", "se:cret "));
+        assert!(!format!("{parsed:?}").contains("cret"));
+        let cases = [
+            ("root", None, "user: no password"),
+            (":secret", None, "user: the name is empty"),
+            ("root:secret", Some("/dev/null"), "user: with a password file"),
+            ("root", Some("/dev/null"), "the file is empty"),
+            ("root", Some("/dev/zero"), "the file is too large"),
+            ("root", Some("/dev/null/none"), "password-file: /dev/null/none: "),
+        ];
+        for (user, file, want) in cases {
+            let why = Credentials::parse(user, file.map(Path::new))
+                .unwrap_err()
+                .to_string();
+            assert!(why.contains(want) && !why.contains("secret"), "{why}");
+        }
+    }
+}

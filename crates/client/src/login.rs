@@ -1,0 +1,109 @@
+//! The client's token, and logging in for a new one.
+//!
+//! A client logs in only after a replica has asked for it. So credentials cost nothing while authentication is off, and
+//! calls that need no login work without a leader.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_api::etcdserverpb::AuthenticateRequest;
+use quorate_api::v1::error_detail::Kind;
+use quorate_api::{status_with_detail, v1};
+use tokio::time::Instant;
+use tonic::codegen::http::HeaderValue;
+use tonic::{Code, Status};
+
+use crate::credentials::Credentials;
+
+/// A rejected password is not sent again for this long, because each try costs the replica a password hash.
+const REJECTION_KEPT_FOR: Duration = Duration::from_secs(1);
+
+/// The login that all calls of a client share.
+#[derive(Debug)]
+pub(crate) struct Login {
+    credentials: Credentials,
+    token: Mutex<Option<HeaderValue>>,
+    /// The latest rejection. Locked during a login, so that concurrent calls share one.
+    rejection: tokio::sync::Mutex<Option<(Instant, Status)>>,
+}
+
+impl Login {
+    pub(crate) fn new(credentials: Credentials) -> Self {
+        Self {
+            credentials,
+            token: Mutex::new(None),
+            rejection: tokio::sync::Mutex::new(None),
+        }
+    }
+
+    pub(crate) fn token(&self) -> Option<HeaderValue> {
+        self.stored_token().clone()
+    }
+
+    pub(crate) fn request(&self) -> AuthenticateRequest {
+        AuthenticateRequest {
+            name: self.credentials.name.clone(),
+            password: self.credentials.password.clone(),
+        }
+    }
+
+    /// Replaces the token `sent`, which a replica rejected, unless another call already has. Returns the status with which
+    /// the rejected attempt ends: one that makes every retry loop send it again, or a final one for a wrong password.
+    pub(crate) async fn renew(
+        &self,
+        sent: Option<HeaderValue>,
+        authenticate: BoxFuture<'static, Result<String, Status>>,
+    ) -> Status {
+        let mut rejection = self.rejection.lock().await;
+        if self.token() != sent {
+            return send_again();
+        }
+        if let Some((at, status)) = &*rejection
+            && at.elapsed() < REJECTION_KEPT_FOR
+        {
+            return status.clone();
+        }
+        match authenticate.await.map(|token| HeaderValue::from_str(&token)) {
+            Ok(Ok(mut token)) => {
+                token.set_sensitive(true);
+                *self.stored_token() = Some(token);
+                send_again()
+            }
+            Ok(Err(_)) => try_elsewhere("the token is malformed"),
+            // The second is etcd's error for a user that has no password.
+            Err(status)
+                if status.code() == Code::InvalidArgument || status.message().starts_with("auth: ") =>
+            {
+                let message = format!(
+                    "cannot log in as {:?}: wrong user name or password",
+                    self.credentials.name
+                );
+                let status = status_with_detail(
+                    Code::Unauthenticated,
+                    message,
+                    Kind::Refused(v1::Refused::default()),
+                );
+                *rejection = Some((Instant::now(), status.clone()));
+                status
+            }
+            Err(status) => try_elsewhere(status.message()),
+        }
+    }
+
+    fn stored_token(&self) -> MutexGuard<'_, Option<HeaderValue>> {
+        self.token.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Not executed, and worth repeating at the same replica.
+fn send_again() -> Status {
+    let kind = Kind::Overloaded(v1::Overloaded::default());
+    status_with_detail(Code::Unavailable, "the request needed a new token", kind)
+}
+
+/// Not executed, and another replica may do better.
+fn try_elsewhere(why: &str) -> Status {
+    let kind = Kind::NotLeader(v1::NotLeader::default());
+    status_with_detail(Code::Unavailable, format!("cannot log in: {why}"), kind)
+}

@@ -1,0 +1,37 @@
+//! Checks etcd's tokens for the other API on the client port.
+
+use quorate_replica::Replica;
+use quorate_replica::machine::KvNeed;
+use tokio::time::Instant;
+use tonic::metadata::MetadataMap;
+
+use super::guard::{Credentials, Denied, Guard};
+
+/// Checks a replica's requests against etcd's users. Everything is permitted while authentication is off. Cheap to clone.
+#[derive(Clone)]
+pub struct TokenChecker {
+    replica: Replica,
+    pub(crate) guard: Guard,
+}
+
+impl TokenChecker {
+    /// Pass it to [`crate::routes`] as well, so that using a token on either API extends its lifetime.
+    #[must_use]
+    pub fn new(replica: Replica) -> Self {
+        Self {
+            replica,
+            guard: Guard::new(),
+        }
+    }
+
+    /// Checks that the caller has the root role in the current state.
+    ///
+    /// # Errors
+    /// [`Denied`] if it does not, or if no leader confirms the state before `deadline`.
+    pub async fn require_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<(), Denied> {
+        let credentials = Credentials::of(metadata);
+        self.guard
+            .require(&self.replica, &credentials, &KvNeed::Root, deadline)
+            .await
+    }
+}

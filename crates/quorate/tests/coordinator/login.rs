@@ -1,0 +1,141 @@
+//! The Rust client against a cluster with authentication enabled.
+
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::{
+    AuthEnableRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
+    AuthenticateRequest,
+};
+use quorate_api::v1;
+use quorate_client::{Client, Credentials, Error};
+use tonic::{Code, Request};
+
+use crate::cluster::{Cluster, LONG, database, soon, until};
+
+const PASSWORD: &str = "secret";
+
+/// Adds the users `root` and `worker`, which has no role, and enables authentication.
+pub(crate) async fn enable_auth(cluster: &Cluster) {
+    cluster.settled().await;
+    let mut auth = AuthClient::new(cluster.channel(0));
+    for name in ["root", "worker"] {
+        let add = AuthUserAddRequest {
+            name: name.to_owned(),
+            password: PASSWORD.to_owned(),
+            ..AuthUserAddRequest::default()
+        };
+        soon(auth.user_add(add)).await.unwrap();
+    }
+    let grant = AuthUserGrantRoleRequest {
+        user: "root".to_owned(),
+        role: "root".to_owned(),
+    };
+    soon(auth.user_grant_role(grant)).await.unwrap();
+    soon(auth.auth_enable(AuthEnableRequest {})).await.unwrap();
+}
+
+/// Logs in at one replica, and returns the token.
+async fn log_in(cluster: &Cluster, number: usize, name: &str) -> String {
+    let request = AuthenticateRequest {
+        name: name.to_owned(),
+        password: PASSWORD.to_owned(),
+    };
+    let response = soon(AuthClient::new(cluster.channel(number)).authenticate(request)).await;
+    response.unwrap().into_inner().token
+}
+
+fn with_token<T>(token: &str, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("token", token.parse().unwrap());
+    request
+}
+
+fn client_as(cluster: &Cluster, name: &str, password: &str) -> Client {
+    let seeds = cluster.listed.iter().map(|listed| listed.client_address.clone());
+    let builder = Client::builder(seeds).deadline(LONG);
+    builder
+        .credentials(Credentials::new(name, password))
+        .connect()
+        .unwrap()
+}
+
+fn assert_denied<T>(result: Result<T, Error>, want: &str) {
+    match result.map(drop) {
+        Err(Error::Denied { message }) => assert!(message.contains(want), "{message}"),
+        other => panic!("not denied with {want:?}: {other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_and_changes_of_members_or_leader_need_the_root_role() {
+    let mut cluster = Cluster::start(3).await;
+    let root = client_as(&cluster, "root", PASSWORD);
+    root.snapshots()
+        .save()
+        .await
+        .map(drop)
+        .expect("credentials do no harm without authentication");
+    let learner = cluster.join().await;
+    let node = until("the learner has joined", || async {
+        cluster.at(learner).replica().identity()
+    })
+    .await
+    .1;
+    enable_auth(&cluster).await;
+    let removal = v1::ChangeMembersRequest {
+        remove: vec![node.0],
+        ..Default::default()
+    };
+
+    let others = [
+        (cluster.client().with_deadline(LONG), "needs a login"),
+        (
+            client_as(&cluster, "root", "guess"),
+            "wrong user name or password",
+        ),
+        (client_as(&cluster, "worker", PASSWORD), "needs the root role"),
+    ];
+    for (client, want) in others {
+        assert_denied(client.snapshots().save().await, want);
+        assert_denied(client.cluster().transfer_leadership(None).await, want);
+        assert_denied(client.cluster().change_members(removal.clone()).await, want);
+        client
+            .root()
+            .create_database(database(&want.replace(' ', "_")))
+            .await
+            .unwrap();
+        client.close().await;
+    }
+
+    root.snapshots().save().await.map(drop).unwrap();
+    assert_eq!(root.cluster().change_members(removal).await.unwrap().len(), 3);
+    root.cluster().transfer_leadership(None).await.unwrap();
+    root.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_client_logs_in_again_when_its_token_is_rejected() {
+    let cluster = Cluster::start(1).await;
+    enable_auth(&cluster).await;
+    let root = client_as(&cluster, "root", PASSWORD);
+    root.snapshots().save().await.map(drop).unwrap();
+
+    // Setting a password invalidates the user's tokens, even if it is the same one.
+    let change = AuthUserChangePasswordRequest {
+        name: "root".to_owned(),
+        password: PASSWORD.to_owned(),
+        ..AuthUserChangePasswordRequest::default()
+    };
+    let token = log_in(&cluster, 0, "root").await;
+    let mut auth = AuthClient::new(cluster.channel(0));
+    soon(auth.user_change_password(with_token(&token, change)))
+        .await
+        .unwrap();
+    let mut snapshots = v1::snapshots_client::SnapshotsClient::new(cluster.channel(0));
+    let rejected = soon(snapshots.save(with_token(&token, v1::SaveSnapshotRequest {}))).await;
+    assert_eq!(rejected.map(drop).unwrap_err().code(), Code::Unauthenticated);
+
+    root.snapshots().save().await.map(drop).unwrap();
+    root.close().await;
+    cluster.stop().await;
+}

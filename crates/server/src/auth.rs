@@ -1,0 +1,29 @@
+//! How the server asks who may make a request. Users and tokens belong to the etcd API.
+
+use quorate_host::BoxFuture;
+use quorate_replica::Unavailable;
+use tokio::time::Instant;
+use tonic::metadata::MetadataMap;
+
+/// Checks the token in a request's metadata. Everything is permitted while authentication is off.
+pub trait Authorizer: Send + Sync + 'static {
+    /// Checks that the caller has the root role in the current state.
+    fn require_root<'a>(
+        &'a self,
+        metadata: &'a MetadataMap,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), Rejection>>;
+}
+
+/// Why a request is not authorised.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Rejection {
+    /// It has no token.
+    NoToken,
+    /// Its token is invalid or has expired.
+    InvalidToken,
+    /// Its user lacks the root role.
+    NotRoot,
+    /// There is no current state to check it against.
+    Unavailable(Unavailable),
+}
