@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use quorate_client::{Client, Credentials, TlsFiles, v1};
 use tokio::runtime::Builder;
+use tokio::time::sleep;
 
 use crate::exit::Failure;
 use crate::input::address::{Endpoint, endpoints};
@@ -17,6 +18,9 @@ use crate::output::{Format, Output};
 pub(crate) const HEADING: &str = "Cluster and output";
 /// The client library's limit: a day.
 const DEADLINE_MS_MAX: u64 = 86_400_000;
+
+/// How often [`reached`] checks whether a replica has reported the members.
+const MEMBERS_POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// The value of one `--seeds`, which may be repeated.
 type Endpoints = Vec<Endpoint>;
@@ -185,8 +189,18 @@ pub(crate) async fn reached(client: &Client) -> Result<(), Failure> {
             pending::<()>().await;
         }
     };
+    // With `require_login`, that read needs a leader. The topology does not.
+    let has_members = async {
+        loop {
+            sleep(MEMBERS_POLL_EVERY).await;
+            if !client.members().is_empty() {
+                break;
+            }
+        }
+    };
     tokio::select! {
         ready = client.ready() => Ok(ready.map(drop)?),
         () = answered => Ok(()),
+        () = has_members => Ok(()),
     }
 }

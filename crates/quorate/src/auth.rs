@@ -1,21 +1,52 @@
-//! Applies etcd's users to the coordinator API.
+//! Applies etcd's users to the coordinator API, and warns of what they leave unprotected.
+
+use std::time::Duration;
 
 use quorate_etcd::{Denied, TokenChecker};
 use quorate_host::BoxFuture;
+use quorate_replica::Replica;
 use quorate_replica::machine::KvAuthRule;
 use quorate_server::{Authorizer, Rejection};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
 
-pub(crate) struct EtcdUsers(pub(crate) TokenChecker);
+/// Nothing announces `auth enable`, so it is polled for.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct EtcdUsers {
+    pub(crate) tokens: TokenChecker,
+    pub(crate) is_login_required: bool,
+}
 
 impl Authorizer for EtcdUsers {
+    fn is_login_required(&self) -> bool {
+        self.is_login_required
+    }
+
+    fn require_login<'a>(
+        &'a self,
+        metadata: &'a MetadataMap,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), Rejection>> {
+        Box::pin(async move {
+            self.tokens
+                .require_login(metadata, deadline)
+                .await
+                .map_err(rejection)
+        })
+    }
+
     fn require_root<'a>(
         &'a self,
         metadata: &'a MetadataMap,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), Rejection>> {
-        Box::pin(async move { self.0.require_root(metadata, deadline).await.map_err(rejection) })
+        Box::pin(async move {
+            self.tokens
+                .require_root(metadata, deadline)
+                .await
+                .map_err(rejection)
+        })
     }
 }
 
@@ -25,5 +56,38 @@ fn rejection(denied: Denied) -> Rejection {
         Denied::Token | Denied::Rule(KvAuthRule::OldRevision) => Rejection::InvalidToken,
         Denied::Rule(_) => Rejection::NotRoot,
         Denied::Unavailable(why) => Rejection::Unavailable(why),
+    }
+}
+
+/// What authentication leaves unprotected with these settings.
+pub(crate) fn warnings(is_login_required: bool, has_tls: bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !is_login_required {
+        warnings.push(
+            "authentication is on, but the catalog and workers need no login; set require_login".to_owned(),
+        );
+    }
+    if !has_tls {
+        warnings.push(
+            "authentication is on, but without TLS anyone who can reach the peer port can read all data; set \
+             tls_cert, tls_key and tls_ca"
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
+/// Logs the warnings each time that authentication is found to be on. Never returns.
+pub(crate) async fn log_warnings(replica: Replica) {
+    let mut is_logged = false;
+    loop {
+        sleep(POLL_EVERY).await;
+        let warnings = replica.auth_warnings();
+        if !is_logged {
+            for warning in warnings {
+                tracing::warn!("{warning}");
+            }
+        }
+        is_logged = !warnings.is_empty();
     }
 }

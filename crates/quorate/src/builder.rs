@@ -16,7 +16,7 @@ use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::auth::EtcdUsers;
+use crate::auth::{self, EtcdUsers};
 use crate::coordinator::Coordinator;
 use crate::error::StartError;
 use crate::listen::{self, Bound};
@@ -39,6 +39,7 @@ pub struct Builder {
     session_grace: Duration,
     compaction: Option<AutoCompaction>,
     etcd: quorate_etcd::Settings,
+    is_login_required: bool,
     kv_quota_bytes: Option<u64>,
     version: String,
     options: Options,
@@ -68,6 +69,7 @@ impl Builder {
             session_grace: SESSION_GRACE_DEFAULT,
             compaction: None,
             etcd: quorate_etcd::Settings::default(),
+            is_login_required: false,
             kv_quota_bytes: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             options: Options::default(),
@@ -164,6 +166,14 @@ impl Builder {
     /// Sets the maximum number of operations in an etcd transaction sent to this replica. The default is 128.
     pub fn txn_ops_max(mut self, ops: usize) -> Self {
         self.etcd.txn_ops_max = ops;
+        self
+    }
+
+    /// If true, the coordinator API needs a login as any etcd user while authentication is on; only status and
+    /// topology stay open. By default only backups and changes of members or leader need one. Use the same value on
+    /// every replica.
+    pub fn require_login(mut self, required: bool) -> Self {
+        self.is_login_required = required;
         self
     }
 
@@ -294,7 +304,11 @@ impl Builder {
             None => quorate_etcd::Scheme::Http,
         };
         let tokens = TokenChecker::new(replica.clone());
-        let users = Arc::new(EtcdUsers(tokens.clone()));
+        let users = Arc::new(EtcdUsers {
+            tokens: tokens.clone(),
+            is_login_required: self.is_login_required,
+        });
+        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.is_some()));
         let etcd = |life: &Life| {
             quorate_etcd::routes(
                 replica.clone(),
@@ -308,6 +322,7 @@ impl Builder {
         let server = Server::start(replica.clone(), listeners, self.options, users, etcd);
         tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
         let mut tasks = JoinSet::new();
+        tasks.spawn(auth::log_warnings(replica.clone()));
         if let Some(tls) = tls {
             tasks.spawn(tls.keep_fresh());
         }

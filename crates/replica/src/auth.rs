@@ -5,6 +5,21 @@ use openraft::async_runtime::WatchReceiver;
 use crate::replica::Replica;
 
 impl Replica {
+    /// Sets the warnings that the status shows while authentication is on. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_auth_warnings(&self, warnings: Vec<String>) {
+        let _ = self.inner().auth_warnings.set(warnings);
+    }
+
+    /// Returns what authentication leaves unprotected with this replica's settings; nothing while it is off.
+    #[must_use]
+    pub fn auth_warnings(&self) -> &[String] {
+        match self.inner().auth_warnings.get() {
+            Some(warnings) if self.kv_auth_is_on() => warnings.as_slice(),
+            _ => &[],
+        }
+    }
+
     /// Returns whether this replica knows, without asking a leader, that its state lacks committed entries: it has not
     /// applied the entry that made it a member, or all that a leader reported as committed.
     #[must_use]

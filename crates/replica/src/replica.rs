@@ -5,7 +5,7 @@
 //! liveness listener last. A fault stops the replica by itself; its owner hears of it by [`Replica::fault`] and should
 //! end the process, so that the peers know at once.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_host::{BoxFuture, entropy};
@@ -68,6 +68,8 @@ pub(crate) struct Inner {
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) members: watch::Sender<Vec<Member>>,
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
+    /// Shown in the status while authentication is on.
+    pub(crate) auth_warnings: OnceLock<Vec<String>>,
     /// Readiness is off: the replica is about to stop.
     pub(crate) stopping: watch::Sender<bool>,
     /// Tasks that work for clients and for the group.
@@ -122,6 +124,7 @@ impl Replica {
             leadership: watch::Sender::default(),
             members: watch::Sender::default(),
             last_change: watch::Sender::default(),
+            auth_warnings: OnceLock::new(),
             stopping: watch::Sender::new(false),
             work: Ending::default(),
             liveness: Ending::default(),

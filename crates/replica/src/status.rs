@@ -202,6 +202,7 @@ impl Replica {
                 .extend(Some(self.waiting().borrow().clone()).filter(|waiting| !waiting.is_empty()));
         }
         warn(&mut status);
+        status.warnings.extend_from_slice(self.auth_warnings());
         status
     }
 

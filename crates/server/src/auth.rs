@@ -7,6 +7,16 @@ use tonic::metadata::MetadataMap;
 
 /// Checks the token in a request's metadata. Everything is permitted while authentication is off.
 pub trait Authorizer: Send + Sync + 'static {
+    /// Whether the catalog, the workers and the rest of `quorate.v1` need a login. Read once, at startup.
+    fn is_login_required(&self) -> bool;
+
+    /// Checks that the caller is logged in as any user.
+    fn require_login<'a>(
+        &'a self,
+        metadata: &'a MetadataMap,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), Rejection>>;
+
     /// Checks that the caller has the root role in the current state.
     fn require_root<'a>(
         &'a self,

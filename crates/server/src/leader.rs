@@ -100,6 +100,10 @@ impl Led {
         &self.replica
     }
 
+    pub(crate) fn authorizer(&self) -> &Arc<dyn Authorizer> {
+        &self.authorizer
+    }
+
     /// Who leads, now.
     pub(crate) fn leadership(&self) -> Leadership {
         self.leadership.borrow().clone()

@@ -36,6 +36,7 @@ pub(crate) struct Settings {
     bind: Option<String>,
     http: Option<String>,
     tls: Option<TlsFiles>,
+    require_login: bool,
     profile: Profile,
     session_grace: Duration,
     compaction: Option<AutoCompaction>,
@@ -115,6 +116,7 @@ impl Settings {
             bind,
             http,
             tls,
+            require_login: values.parse("require-login", boolean)?,
             profile: values.parse("profile", value::profile)?,
             session_grace: millis("session-grace-ms")?,
             compaction: values.parse("auto-compaction-retention", |text| {
@@ -148,6 +150,7 @@ impl Settings {
             .replicas(self.replicas.clone())
             .joins(self.joins)
             .data_dir(&self.data_dir)
+            .require_login(self.require_login)
             .profile(self.profile)
             .snapshot(self.snapshot)
             .session_grace(self.session_grace)
@@ -299,6 +302,7 @@ mod tests {
             ("--log WARNING", "--log warn"),
             ("--join", "--join true"),
             ("QUORATE_JOIN=1", "--join true"),
+            ("--require-login", "QUORATE_REQUIRE_LOGIN=yes"),
             ("--http OFF", "--http off"),
             ("--http false", "--http off"),
             ("--http http://localhost", "--http localhost:9091"),

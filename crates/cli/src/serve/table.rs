@@ -106,6 +106,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
         help: "Require clients to present a certificate from this CA (PEM)",
     },
     Setting {
+        flag: "require-login",
+        value: "BOOL",
+        default: Some("false"),
+        help: "While etcd authentication is enabled, also require a login for the catalog, workers and the rest \
+               of the coordinator API. Use the same value on all replicas",
+    },
+    Setting {
         flag: "profile",
         value: "PROFILE",
         default: Some("zone"),

@@ -1,9 +1,12 @@
 //! Commands against a cluster with authentication enabled.
 
+use std::time::Duration;
+
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
+use tokio::time::{sleep, timeout};
 
-use crate::house::{House, run};
+use crate::house::{House, PATIENCE, run};
 
 async fn enable_auth(house: &House) {
     let address = format!("http://{}", house.cluster.seeds()[0]);
@@ -52,4 +55,21 @@ async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
     let output = run(command);
     assert_eq!((output.code, output.err.as_str()), (Some(0), ""));
     assert!(backup.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_and_the_log_warn_of_what_authentication_leaves_open() {
+    let house = House::of(1).await;
+    assert!(!house.works(&["status"]).contains("authentication is on"));
+    enable_auth(&house).await;
+    let warns = |text: &str| text.contains("require_login") && text.contains("tls_cert");
+    let status = house.json(&["status"]).to_string();
+    assert!(warns(&status), "{status}");
+    let log = house.cluster.processes()[0].log_path();
+    let logged = async {
+        while !warns(&std::fs::read_to_string(&log).unwrap()) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(PATIENCE, logged).await.expect("both warnings are logged");
 }

@@ -24,6 +24,17 @@ impl TokenChecker {
         }
     }
 
+    /// Checks that the caller is logged in as any user. Most calls pass no read barrier of their own.
+    ///
+    /// # Errors
+    /// [`Denied`] if it is not, or if no leader confirms the state before `deadline`.
+    pub async fn require_login(&self, metadata: &MetadataMap, deadline: Instant) -> Result<(), Denied> {
+        let credentials = Credentials::of(metadata);
+        self.guard
+            .require_recent(&self.replica, &credentials, &KvNeed::Known, deadline)
+            .await
+    }
+
     /// Checks that the caller has the root role in the current state.
     ///
     /// # Errors

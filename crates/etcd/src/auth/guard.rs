@@ -142,6 +142,19 @@ impl Guard {
             .map(drop)
     }
 
+    /// Checks a request against a state that a recent read barrier confirmed. Unlike [`Self::recent`], it needs a leader.
+    pub(super) async fn require_recent<N: Node>(
+        &self,
+        node: &N,
+        shown: &Credentials,
+        need: &KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<(), Denied> {
+        let image = self.freshness.recent(node, deadline).await;
+        let image = image.map_err(Denied::Unavailable)?;
+        self.admit(node, image, shown, need, deadline).await.map(drop)
+    }
+
     /// Checks a request against the local state, however old. For status probes, which must work without a leader.
     pub(crate) async fn require_local<N: Node>(
         &self,

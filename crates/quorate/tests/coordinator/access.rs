@@ -29,7 +29,7 @@ enum Access {
     Etcd,
     /// A user with the root role.
     Root,
-    /// Anyone, by default.
+    /// Anyone, unless `require_login` is set.
     Coordinator,
 }
 
@@ -269,5 +269,13 @@ async fn without_credentials_only_open_and_coordinator_rpcs_are_served() {
         matches!(access, Access::Open | Access::Coordinator)
     })
     .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_require_login_only_open_rpcs_are_served_without_credentials() {
+    let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
+    enable_auth(&cluster).await;
+    check_all(&cluster, |access| access == Access::Open).await;
     cluster.stop().await;
 }

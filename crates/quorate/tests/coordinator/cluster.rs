@@ -68,6 +68,7 @@ pub(crate) struct Cluster {
     pub(crate) disks: Vec<MemoryDisk>,
     network: Arc<Reserved>,
     tls: Option<TlsFiles>,
+    configure: fn(usize, Builder) -> Builder,
     running: Vec<Option<Coordinator>>,
 }
 
@@ -79,6 +80,15 @@ impl Cluster {
 
     /// A group that is ready, with or without TLS.
     pub(crate) async fn start_with(size: usize, tls: Option<TlsFiles>) -> Self {
+        Self::launch(size, tls, |_, builder| builder).await
+    }
+
+    /// A cluster that is ready, with further settings for each replica.
+    pub(crate) async fn configured(size: usize, configure: fn(usize, Builder) -> Builder) -> Self {
+        Self::launch(size, None, configure).await
+    }
+
+    async fn launch(size: usize, tls: Option<TlsFiles>, configure: fn(usize, Builder) -> Builder) -> Self {
         let network = Arc::new(Reserved::default());
         let mut listed = Vec::new();
         for number in 0..size {
@@ -90,6 +100,7 @@ impl Cluster {
             disks,
             network,
             tls,
+            configure,
             running: (0..size).map(|_| None).collect(),
         };
         for number in 0..size {
@@ -112,6 +123,7 @@ impl Cluster {
             .session_grace(Duration::from_millis(300))
             .drain_timeout(Duration::from_secs(2))
             .network(Arc::clone(&self.network) as Arc<dyn Network>);
+        let builder = (self.configure)(number, builder);
         match &self.tls {
             Some(files) => builder.tls(files.clone()),
             None => builder,

@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::{
     AuthenticateRequest,
 };
 use quorate_api::v1;
-use quorate_client::{Client, Credentials, Error};
+use quorate_client::{Client, Credentials, Error, OnCompaction, Worker};
 use tonic::{Code, Request};
 
 use crate::cluster::{Cluster, LONG, database, soon, until};
@@ -137,5 +137,46 @@ async fn the_client_logs_in_again_when_its_token_is_rejected() {
 
     root.snapshots().save().await.map(drop).unwrap();
     root.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_require_login_calls_and_streams_log_in_by_themselves() {
+    let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
+    let anonymous = cluster.client().with_deadline(LONG);
+    anonymous
+        .root()
+        .create_database(database("before"))
+        .await
+        .expect("authentication is off");
+    enable_auth(&cluster).await;
+    assert_denied(
+        anonymous.root().create_database(database("after")).await,
+        "needs a login",
+    );
+    assert_denied(anonymous.timestamps().one().await, "needs a login");
+    anonymous.close().await;
+    let warnings = cluster.at(0).replica().auth_warnings().join("\n");
+    assert!(
+        warnings.contains("TLS") && !warnings.contains("require_login"),
+        "{warnings}"
+    );
+
+    // A client for each, so that each kind of stream is rejected once.
+    let [unary, timestamps, watcher, node] = std::array::from_fn(|_| client_as(&cluster, "worker", PASSWORD));
+    unary.root().create_database(database("after")).await.unwrap();
+    timestamps.timestamps().one().await.unwrap();
+    let request = v1::WatchRequest {
+        with_state: true,
+        ..Default::default()
+    };
+    let mut watch = watcher.watch(request, OnCompaction::End);
+    soon(watch.next()).await.unwrap().unwrap();
+    let worker = Worker::builder(&node, v1::WorkerKind::QueryNode, "q1", "q1:21123");
+    let worker = worker.on_assign(|_, _| async { Ok(()) }).start().await.unwrap();
+    worker.close().await.unwrap();
+    for client in [unary, timestamps, watcher, node] {
+        client.close().await;
+    }
     cluster.stop().await;
 }

@@ -3,6 +3,7 @@
 mod cluster;
 mod health;
 mod ids;
+mod login;
 mod members;
 mod sessions;
 mod snapshots;
@@ -106,6 +107,7 @@ impl Services {
         // What tonic answers by itself is explained in the words of the package that was called.
         let ours = unary::routes(routes.routes().into_axum_router(), led);
         let ours = ours.layer(MapResponseLayer::new(status::explained::<Body>));
+        let ours = login::protect(ours, led.authorizer());
         Routes::from(ours.merge(beside.into_axum_router().reset_fallback())).prepare()
     }
 }

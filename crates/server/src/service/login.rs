@@ -1,0 +1,41 @@
+//! Requires a login for `quorate.v1`, if the operator has asked for that. A stream is checked when it opens.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use tonic::metadata::MetadataMap;
+
+use crate::auth::Authorizer;
+use crate::{deadline, status};
+
+/// Clients need these to find a replica to log in at, and operators when there is no leader.
+const OPEN: [&str; 2] = ["/quorate.v1.Cluster/Status", "/quorate.v1.Cluster/WatchTopology"];
+
+/// Puts the check in front of all routes, so that a new RPC is covered by default.
+pub(super) fn protect(router: Router, authorizer: &Arc<dyn Authorizer>) -> Router {
+    match authorizer.is_login_required() {
+        true => router.layer(from_fn_with_state(Login(Arc::clone(authorizer)), check)),
+        false => router,
+    }
+}
+
+#[derive(Clone)]
+struct Login(Arc<dyn Authorizer>);
+
+fn needs_login(path: &str) -> bool {
+    path.starts_with("/quorate.v1.") && !OPEN.contains(&path)
+}
+
+async fn check(State(login): State<Login>, request: Request, next: Next) -> Response {
+    if needs_login(request.uri().path()) {
+        let metadata = MetadataMap::from_headers(request.headers().clone());
+        let required = login.0.require_login(&metadata, deadline::of(&metadata)).await;
+        if let Err(rejection) = required {
+            return status::rejected(&rejection).into_http();
+        }
+    }
+    next.run(request).await
+}
