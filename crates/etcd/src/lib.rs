@@ -50,7 +50,7 @@
 //! - A lease policy may cap times to live and revoke leases whose keeper's connection broke; it is off by default.
 //! - `Downgrade` goes nowhere.
 //! - A token is signed and says whose it is, so that every replica knows every token; etcd's members remember theirs, and forget
-//!   them when they end. It is good for five minutes from when it was given and from each use at the same replica, as in etcd. It
+//!   them when they end. Its lifetime counts from when it was given and from each use at the same replica, as in etcd. It
 //!   outlives changes of roles and permissions, which count at once, and not its user's password.
 //! - What is permitted is what stands where a call is decided, so "revision of auth store is old" is hardly ever said: a write
 //!   whose user was changed while it was under way is judged again, and refused only when it has to be.
@@ -99,6 +99,7 @@ use quorate_api::etcdserverpb::watch_server::WatchServer;
 use quorate_api::v3electionpb::election_server::ElectionServer;
 use quorate_api::v3lockpb::lock_server::LockServer;
 use quorate_replica::Replica;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
@@ -123,12 +124,14 @@ impl Default for Settings {
 }
 
 /// All services, over `node`, whose group has URLs of this scheme. Streams end with `ending`, and so
-/// do the tasks that they lean on, which are left to `tasks`. Must be called in a tokio runtime.
+/// do the tasks that they lean on, which are left to `tasks`. Passwords are hashed on blocking threads of `hashing`. Must be
+/// called in a tokio runtime.
 pub fn routes(
     node: Replica,
     scheme: Scheme,
     settings: &Settings,
     tokens: &TokenChecker,
+    hashing: &Handle,
     ending: &CancellationToken,
     tasks: &TaskTracker,
 ) -> Routes {
@@ -159,7 +162,7 @@ pub fn routes(
         scheme,
     };
     let maintenance = maintenance::Maintenance::new(node.clone(), guard.clone());
-    let auth = auth::Auth::new(node.clone(), guard.clone(), tasks.clone());
+    let auth = auth::Auth::new(node.clone(), guard.clone(), tasks.clone(), hashing.clone());
     let lock = lock::Lock(Arc::clone(&contests));
     let election = election::Election(contests);
     let routes = Routes::new(KvServer::new(kv).max_decoding_message_size(bytes_max))

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_etcd::limits::TOKEN_TTL;
 use quorate_etcd::{LeasePolicy, TokenChecker};
 use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
 use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
@@ -40,6 +41,7 @@ pub struct Builder {
     compaction: Option<AutoCompaction>,
     etcd: quorate_etcd::Settings,
     is_login_required: bool,
+    token_ttl: Duration,
     kv_quota_bytes: Option<u64>,
     version: String,
     options: Options,
@@ -70,6 +72,7 @@ impl Builder {
             compaction: None,
             etcd: quorate_etcd::Settings::default(),
             is_login_required: false,
+            token_ttl: TOKEN_TTL,
             kv_quota_bytes: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             options: Options::default(),
@@ -174,6 +177,13 @@ impl Builder {
     /// every replica.
     pub fn require_login(mut self, required: bool) -> Self {
         self.is_login_required = required;
+        self
+    }
+
+    /// Sets how long a token stays valid after its issue, or after its last use at this replica. The default is five
+    /// minutes, and a value below one second is raised to that. Use the same value on every replica.
+    pub fn auth_token_ttl(mut self, ttl: Duration) -> Self {
+        self.token_ttl = ttl.max(Duration::from_secs(1));
         self
     }
 
@@ -290,7 +300,7 @@ impl Builder {
             },
             Surroundings {
                 network: replicas,
-                clock: self.clock,
+                clock: Arc::clone(&self.clock),
             },
         )
         .await;
@@ -303,18 +313,21 @@ impl Builder {
             Some(_) => quorate_etcd::Scheme::Https,
             None => quorate_etcd::Scheme::Http,
         };
-        let tokens = TokenChecker::new(replica.clone());
+        let tokens = TokenChecker::new(replica.clone(), self.clock, self.token_ttl);
         let users = Arc::new(EtcdUsers {
             tokens: tokens.clone(),
             is_login_required: self.is_login_required,
         });
         replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.is_some()));
+        // Not the clients' runtime, whose threads may have a low priority.
+        let hashing = Handle::current();
         let etcd = |life: &Life| {
             quorate_etcd::routes(
                 replica.clone(),
                 scheme,
                 &self.etcd,
                 &tokens,
+                &hashing,
                 &life.ending,
                 &life.tasks,
             )

@@ -37,6 +37,7 @@ pub(crate) struct Settings {
     http: Option<String>,
     tls: Option<TlsFiles>,
     require_login: bool,
+    token_ttl: Duration,
     profile: Profile,
     session_grace: Duration,
     compaction: Option<AutoCompaction>,
@@ -117,6 +118,10 @@ impl Settings {
             http,
             tls,
             require_login: values.parse("require-login", boolean)?,
+            token_ttl: values.parse("auth-token-ttl", |text| match value::seconds(text)? {
+                0 => Err("expected at least one second".to_owned()),
+                seconds => Ok(Duration::from_secs(seconds)),
+            })?,
             profile: values.parse("profile", value::profile)?,
             session_grace: millis("session-grace-ms")?,
             compaction: values.parse("auto-compaction-retention", |text| {
@@ -151,6 +156,7 @@ impl Settings {
             .joins(self.joins)
             .data_dir(&self.data_dir)
             .require_login(self.require_login)
+            .auth_token_ttl(self.token_ttl)
             .profile(self.profile)
             .snapshot(self.snapshot)
             .session_grace(self.session_grace)
@@ -303,6 +309,7 @@ mod tests {
             ("--join", "--join true"),
             ("QUORATE_JOIN=1", "--join true"),
             ("--require-login", "QUORATE_REQUIRE_LOGIN=yes"),
+            ("--auth-token-ttl 1h", "--auth-token-ttl 3600"),
             ("--http OFF", "--http off"),
             ("--http false", "--http off"),
             ("--http http://localhost", "--http localhost:9091"),
@@ -436,6 +443,7 @@ mod tests {
             ("--data-dir=", "", "--data-dir: the path is empty"),
             ("--http=", "", "expected an address or off"),
             ("--bind 0.0.0.0:2379", "", "without a port"),
+            ("--auth-token-ttl 0", "", "at least one second"),
             ("--drain-ms 2h", "", "from 0 to 3600000"),
             ("", "drain_ms = -1", "expected a duration"),
             ("--snapshot-every 0", "", "from 10 to"),

@@ -113,6 +113,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
                of the coordinator API. Use the same value on all replicas",
     },
     Setting {
+        flag: "auth-token-ttl",
+        value: "SECONDS",
+        default: Some("300"),
+        help: "How long a login token stays valid after its issue or its last use: seconds, or a duration such \
+               as `1h`",
+    },
+    Setting {
         flag: "profile",
         value: "PROFILE",
         default: Some("zone"),

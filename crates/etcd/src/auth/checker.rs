@@ -1,5 +1,9 @@
 //! Checks etcd's tokens for the other API on the client port.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_host::Clock;
 use quorate_replica::Replica;
 use quorate_replica::machine::KvNeed;
 use tokio::time::Instant;
@@ -17,10 +21,10 @@ pub struct TokenChecker {
 impl TokenChecker {
     /// Pass it to [`crate::routes`] as well, so that using a token on either API extends its lifetime.
     #[must_use]
-    pub fn new(replica: Replica) -> Self {
+    pub fn new(replica: Replica, clock: Arc<dyn Clock>, token_ttl: Duration) -> Self {
         Self {
             replica,
-            guard: Guard::new(),
+            guard: Guard::with(clock, token_ttl),
         }
     }
 

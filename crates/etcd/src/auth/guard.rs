@@ -5,17 +5,19 @@
 //! rejection by an older state is checked again on a current one, so a login or a grant counts on all replicas at once.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_host::{Clock, SystemClock};
+use quorate_host::Clock;
 use quorate_replica::Unavailable;
 use quorate_replica::machine::{Command, Image, KvAuthRule, KvCaller, KvNeed, KvSecret, Refusal, Reply};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::clock::TokenClock;
 use super::freshness::{Freshness, Recent};
 use super::seen::Seen;
-use super::token;
+use super::token::{self, Token};
 use crate::error;
 use crate::node::{self, Node};
 
@@ -37,6 +39,13 @@ impl Credentials {
         let token = token.and_then(|token| token.to_str().ok());
         Self(token.map(|token| token.strip_prefix(BEARER).unwrap_or(token).into()))
     }
+
+    /// Its token, if this cluster signed it and its user's password has not changed since. It may have expired.
+    fn verified(&self, image: &Image) -> Option<Token> {
+        let auth = image.kv_auth();
+        let token = token::read(auth.secret()?, self.0.as_deref()?)?;
+        auth.standing(&token.by).is_some().then_some(token)
+    }
 }
 
 /// Why a request is not authorised.
@@ -55,41 +64,45 @@ pub enum Denied {
 pub(crate) struct Guard {
     seen: Arc<Seen>,
     freshness: Arc<Freshness>,
-    clock: Arc<dyn Clock>,
+    clock: Arc<TokenClock>,
 }
 
 impl Guard {
+    #[cfg(test)]
     pub(crate) fn new() -> Self {
-        Self::with(Arc::new(SystemClock))
+        Self::with(Arc::new(quorate_host::SystemClock), crate::limits::TOKEN_TTL)
     }
 
-    pub(super) fn with(clock: Arc<dyn Clock>) -> Self {
+    pub(super) fn with(clock: Arc<dyn Clock>, token_ttl: Duration) -> Self {
         Self {
-            seen: Arc::default(),
+            seen: Arc::new(Seen::new(token_ttl)),
             freshness: Arc::default(),
-            clock,
+            clock: Arc::new(TokenClock::new(clock)),
         }
+    }
+
+    /// Samples the leader's clock, which dates new tokens.
+    pub(super) async fn synchronize_clock<N: Node>(&self, node: &N, deadline: Instant) {
+        self.clock.synchronize(node, deadline).await;
     }
 
     /// A token for a user that has proved to be one.
     pub(super) fn token(&self, secret: &KvSecret, by: &KvCaller) -> String {
-        token::give(secret, by, self.clock.unix_ms())
+        token::give(secret, by, self.clock.issue_ms())
     }
 
-    /// Who calls, as a state knows them; `None` while authentication is off there, or when nobody says so.
+    /// The caller, or `None` if the request has no token.
     fn caller(&self, image: &Image, shown: &Credentials) -> Result<Option<KvCaller>, Denied> {
-        let auth = image.kv_auth();
-        let (true, Some(text)) = (auth.is_on(), &shown.0) else {
+        if shown.0.is_none() {
             return Ok(None);
-        };
-        let token = auth.secret().and_then(|secret| token::read(secret, text));
-        let token = token.filter(|token| auth.standing(&token.by).is_some());
-        let good = token.filter(|token| self.seen.is_good(token, self.clock.unix_ms(), Instant::now()));
-        good.map(|token| Some(token.by)).ok_or(Denied::Token)
+        }
+        let is_live = |token: &Token| self.seen.is_good(token, self.clock.check_ms(), Instant::now());
+        let token = shown.verified(image).filter(is_live);
+        token.map(|token| Some(token.by)).ok_or(Denied::Token)
     }
 
     /// Whether a call may do something, judged on this state; and who calls.
-    pub(crate) fn judge(
+    fn judge(
         &self,
         image: &Image,
         shown: &Credentials,
@@ -103,7 +116,24 @@ impl Guard {
         Ok(by)
     }
 
-    /// The same, judged on a newer state when this one says no; gives the state that says yes.
+    /// The final decision, on a current state. A token that seems expired is checked again by the leader's clock.
+    pub(super) async fn check<N: Node>(
+        &self,
+        node: &N,
+        image: &Image,
+        shown: &Credentials,
+        need: &KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<Option<KvCaller>, Denied> {
+        let judged = self.judge(image, shown, need);
+        if judged != Err(Denied::Token) || shown.verified(image).is_none() {
+            return judged;
+        }
+        self.clock.synchronize(node, deadline).await;
+        self.judge(image, shown, need)
+    }
+
+    /// Checks against this state, and against a current one if this one says no; gives the state that says yes.
     pub(crate) async fn admit<N: Node>(
         &self,
         node: &N,
@@ -120,7 +150,7 @@ impl Guard {
         let Ok(newer) = node.read(deadline).await else {
             return Err(denied);
         };
-        let by = self.judge(&newer, shown, need)?;
+        let by = self.check(node, &newer, shown, need, deadline).await?;
         Ok((newer, by))
     }
 
@@ -138,8 +168,8 @@ impl Guard {
         deadline: Instant,
     ) -> Result<(), Denied> {
         let image = self.freshness.current(node, deadline).await;
-        self.judge(&image.map_err(Denied::Unavailable)?, shown, need)
-            .map(drop)
+        let image = image.map_err(Denied::Unavailable)?;
+        self.check(node, &image, shown, need, deadline).await.map(drop)
     }
 
     /// Checks a request against a state that a recent read barrier confirmed. Unlike [`Self::recent`], it needs a leader.

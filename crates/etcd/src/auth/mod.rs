@@ -9,6 +9,7 @@
 //! Where things are: `guard` is what the other services ask, `freshness` chooses the state that it checks, `token` and `seen` are what callers show.
 
 mod checker;
+mod clock;
 mod freshness;
 mod guard;
 mod password;
@@ -34,6 +35,7 @@ use quorate_host::entropy;
 use quorate_replica::machine::{
     Command, Image, KvAuthChange, KvAuthRule, KvCaller, KvNeed, KvPassword, KvSecret, Reply,
 };
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tonic::metadata::MetadataMap;
@@ -57,12 +59,12 @@ pub(crate) struct Auth<N> {
 }
 
 impl<N: Node> Auth<N> {
-    /// What is derived from passwords is left to `tasks`.
-    pub(crate) fn new(node: N, guard: Guard, tasks: TaskTracker) -> Self {
+    /// Passwords are hashed on blocking threads of `hashing`, tracked by `tasks`.
+    pub(crate) fn new(node: N, guard: Guard, tasks: TaskTracker, hashing: Handle) -> Self {
         Self {
             node,
             guard,
-            passwords: Passwords::new(tasks),
+            passwords: Passwords::new(tasks, hashing),
         }
     }
 
@@ -98,7 +100,8 @@ impl<N: Node> Auth<N> {
     ) -> Result<(Option<ResponseHeader>, Image), Status> {
         let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
         let image = self.now(deadline).await?;
-        self.guard.judge(&image, &shown, need).map_err(error::denied)?;
+        let checked = self.guard.check(&self.node, &image, &shown, need, deadline);
+        checked.await.map_err(error::denied)?;
         Ok((Some(self.header(&image)), image))
     }
 
@@ -167,6 +170,7 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         if !fits.map_err(|_| error::too_many_requests())? {
             return Err(error::auth_failed());
         }
+        self.guard.synchronize_clock(&self.node, deadline).await;
         // Of the state that had the password: when it was changed meanwhile, the token is worth nothing.
         let by = KvCaller {
             revision: auth.revision(),

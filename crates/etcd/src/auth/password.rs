@@ -4,18 +4,20 @@
 //! nothing else, a few at once; what waits for that is bounded, and so is how long. Left out on purpose: etcd's bcrypt. What is
 //! kept of a password cannot be carried over from etcd or to it, nor can a client send it ready-made.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quorate_host::entropy;
 use quorate_replica::machine::{KvPassword, KvPasswordKind};
-use ring::pbkdf2;
+use ring::{hmac, pbkdf2};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
 
-use crate::limits::{PASSWORDS_AT_ONCE, PASSWORDS_WAITING_MAX};
+use crate::limits::{PASSWORDS_AT_ONCE, PASSWORDS_VERIFIED_MAX, PASSWORDS_WAITING_MAX};
 
 /// What OWASP recommends for PBKDF2 with HMAC-SHA-512.
 const ROUNDS: u32 = if cfg!(test) { 10 } else { 210_000 };
@@ -25,20 +27,53 @@ const HASH_BYTES: usize = 64;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NoTurn;
 
-/// See the module.
+/// Fingerprints of the passwords that were found correct. They stay in memory, and a wrong guess never matches one, so
+/// guessing still costs the slow hash.
+#[derive(Default)]
+struct Verified(Mutex<BTreeSet<Vec<u8>>>);
+
+impl Verified {
+    /// Keyed by the stored hash, so it matches nothing after a password change.
+    fn fingerprint(password: &str, kept: &KvPassword) -> Vec<u8> {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &kept.hash);
+        hmac::sign(&key, password.as_bytes()).as_ref().to_vec()
+    }
+
+    fn contains(&self, fingerprint: &[u8]) -> bool {
+        self.all().contains(fingerprint)
+    }
+
+    fn insert(&self, fingerprint: Vec<u8>) {
+        let mut all = self.all();
+        if all.len() >= PASSWORDS_VERIFIED_MAX {
+            all.clear();
+        }
+        all.insert(fingerprint);
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Hashes and verifies passwords.
 pub(super) struct Passwords {
     waiting: Semaphore,
     turns: Arc<Semaphore>,
+    verified: Arc<Verified>,
     tasks: TaskTracker,
+    runtime: Handle,
 }
 
 impl Passwords {
-    /// Its threads' work is left to `tasks`.
-    pub(super) fn new(tasks: TaskTracker) -> Self {
+    /// Hashes on blocking threads of `runtime`, tracked by `tasks`.
+    pub(super) fn new(tasks: TaskTracker, runtime: Handle) -> Self {
         Self {
             waiting: Semaphore::new(PASSWORDS_WAITING_MAX),
             turns: Arc::new(Semaphore::new(PASSWORDS_AT_ONCE)),
+            verified: Arc::default(),
             tasks,
+            runtime,
         }
     }
 
@@ -72,7 +107,16 @@ impl Passwords {
         kept: KvPassword,
         deadline: Instant,
     ) -> Result<bool, NoTurn> {
+        let fingerprint = Verified::fingerprint(&password, &kept);
+        if self.verified.contains(&fingerprint) {
+            return Ok(true);
+        }
+        let verified = Arc::clone(&self.verified);
         self.in_turn(deadline, move || {
+            // Many clients of one user often log in together, and only the first needs the slow hash.
+            if verified.contains(&fingerprint) {
+                return true;
+            }
             let KvPassword {
                 kind: KvPasswordKind::Pbkdf2HmacSha512,
                 rounds,
@@ -81,7 +125,11 @@ impl Passwords {
             } = kept;
             let rounds = NonZeroU32::new(rounds).unwrap_or(NonZeroU32::MIN);
             let algorithm = pbkdf2::PBKDF2_HMAC_SHA512;
-            pbkdf2::verify(algorithm, rounds, &salt, password.as_bytes(), &hash).is_ok()
+            let fits = pbkdf2::verify(algorithm, rounds, &salt, password.as_bytes(), &hash).is_ok();
+            if fits {
+                verified.insert(fingerprint);
+            }
+            fits
         })
         .await
     }
@@ -96,13 +144,19 @@ impl Passwords {
             let turn = timeout_at(deadline, Arc::clone(&self.turns).acquire_owned()).await;
             turn.map_err(|_| NoTurn)?.map_err(|_| NoTurn)?
         };
-        let work = self.tasks.spawn_blocking(move || {
+        let hash = move || {
             // Also when nobody waits any more, the turn lasts as long as the work.
             let _turn = turn;
             work()
-        });
-        // It does not panic, and is not aborted.
-        work.await.map_err(|_| NoTurn)
+        };
+        // A thread inherits the priority of the one that starts it, and client threads may have a low one.
+        let tasks = self.tasks.clone();
+        let started = async move { tasks.spawn_blocking(hash).await };
+        match self.tasks.spawn_on(started, &self.runtime).await {
+            Ok(Ok(result)) => Ok(result),
+            // The runtime is shutting down.
+            Ok(Err(_)) | Err(_) => Err(NoTurn),
+        }
     }
 }
 
@@ -118,7 +172,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_password_fits_what_was_kept_of_it_and_no_other() {
-        let passwords = Passwords::new(TaskTracker::new());
+        let passwords = Passwords::new(TaskTracker::new(), Handle::current());
         for password in ["secret", "", "é\0"] {
             let derive = || passwords.derive(password.to_owned(), soon());
             let (kept, again) = (derive().await.expect("a turn"), derive().await.expect("a turn"));
@@ -131,8 +185,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_a_repeated_correct_password_skips_the_slow_hash() {
+        let passwords = Passwords::new(TaskTracker::new(), Handle::current());
+        let derive = || passwords.derive("secret".to_owned(), soon());
+        let (kept, changed) = (derive().await.expect("a turn"), derive().await.expect("a turn"));
+        for (password, want) in [("secret", true), ("guess", false)] {
+            assert_eq!(
+                passwords.fits(password.to_owned(), kept.clone(), soon()).await,
+                Ok(want)
+            );
+        }
+        // From here on, whatever needs the slow hash fails.
+        passwords.turns.close();
+        let cases = [
+            ("secret", &kept, Ok(true)),
+            ("guess", &kept, Err(NoTurn)),
+            ("secret", &changed, Err(NoTurn)),
+        ];
+        for (password, stored, want) in cases {
+            assert_eq!(
+                passwords.fits(password.to_owned(), stored.clone(), soon()).await,
+                want,
+                "{password}"
+            );
+        }
+    }
+
+    #[tokio::test]
     async fn a_few_are_at_work_and_a_bounded_number_waits() {
-        let passwords = Passwords::new(TaskTracker::new());
+        let passwords = Passwords::new(TaskTracker::new(), Handle::current());
         let busy = Arc::clone(&passwords.turns);
         let at_work = u32::try_from(PASSWORDS_AT_ONCE).expect("a few");
         let turns = busy.acquire_many(at_work).await.expect("turns");

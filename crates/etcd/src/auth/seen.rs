@@ -1,7 +1,7 @@
 //! Until when a token is good.
 //!
-//! Promises: as in etcd: five minutes from when it was given, and from each use; and, as there, a use counts at the replica that
-//! it was seen at. What is remembered is bounded: when it is full, a token that is not remembered is good for five minutes from
+//! Promises: as in etcd: one lifetime from when it was given, and from each use; and, as there, a use counts at the replica that
+//! it was seen at. What is remembered is bounded: when it is full, a token that is not remembered is good for one lifetime from
 //! when it was given. Left out on purpose: whether it is genuine.
 
 use std::collections::BTreeMap;
@@ -11,14 +11,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::token::Token;
-use crate::limits::{TOKEN_TTL, TOKENS_SEEN_MAX};
+use crate::limits::TOKENS_SEEN_MAX;
 
 /// Between two searches for tokens that may be forgotten.
 const FORGET_EVERY: Duration = Duration::from_secs(1);
 
-/// See the module.
-#[derive(Default)]
-pub(super) struct Seen(Mutex<Uses>);
+/// When tokens were last used at this replica.
+pub(super) struct Seen {
+    ttl: Duration,
+    uses: Mutex<Uses>,
+}
 
 #[derive(Default)]
 struct Uses {
@@ -28,18 +30,25 @@ struct Uses {
 }
 
 impl Seen {
+    pub(super) fn new(ttl: Duration) -> Self {
+        Self {
+            ttl,
+            uses: Mutex::default(),
+        }
+    }
+
     /// Whether a token is still good at this moment, in which it is used.
     pub(super) fn is_good(&self, token: &Token, now_ms: u64, now: Instant) -> bool {
         // Nothing panics while it holds the lock.
-        let mut uses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_recent = |used: &Instant| now.saturating_duration_since(*used) < TOKEN_TTL;
+        let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_recent = |used: &Instant| now.saturating_duration_since(*used) < self.ttl;
         // A clock that is ahead gave it just now.
         let age = Duration::from_millis(now_ms.saturating_sub(token.given_ms));
         let was_used = uses.last.get(&token.id).is_some_and(is_recent);
-        if !was_used && age >= TOKEN_TTL {
+        if !was_used && age >= self.ttl {
             return false;
         }
-        if was_used || uses.has_room(now) {
+        if was_used || uses.has_room(now, self.ttl) {
             uses.last.insert(token.id, now);
         }
         true
@@ -47,7 +56,7 @@ impl Seen {
 }
 
 impl Uses {
-    fn has_room(&mut self, now: Instant) -> bool {
+    fn has_room(&mut self, now: Instant, ttl: Duration) -> bool {
         if self.last.len() < TOKENS_SEEN_MAX {
             return true;
         }
@@ -58,7 +67,7 @@ impl Uses {
         if is_due {
             self.forgotten = Some(now);
             self.last
-                .retain(|_, used| now.saturating_duration_since(*used) < TOKEN_TTL);
+                .retain(|_, used| now.saturating_duration_since(*used) < ttl);
         }
         self.last.len() < TOKENS_SEEN_MAX
     }
@@ -69,6 +78,7 @@ mod tests {
     use quorate_replica::machine::KvCaller;
 
     use super::*;
+    use crate::limits::TOKEN_TTL;
 
     fn token(id: u128, given_ms: u64) -> Token {
         let by = KvCaller {
@@ -80,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_token_is_good_for_five_minutes_from_its_last_use() {
-        let (seen, began) = (Seen::default(), Instant::now());
+        let (seen, began) = (Seen::new(TOKEN_TTL), Instant::now());
         let used = |id, at_s: u64| {
             let now = began + Duration::from_secs(at_s);
             seen.is_good(&token(id, 1_000_000), 1_000_000 + at_s * 1_000, now)
@@ -102,7 +112,7 @@ mod tests {
 
     #[test]
     fn when_it_is_full_others_are_good_for_five_minutes_all_the_same() {
-        let (seen, began) = (Seen::default(), Instant::now());
+        let (seen, began) = (Seen::new(TOKEN_TTL), Instant::now());
         let full = u128::try_from(TOKENS_SEEN_MAX).expect("a small number");
         for id in 0..full {
             assert!(seen.is_good(&token(id, 0), 0, began));

@@ -24,7 +24,12 @@ use crate::testing::{Memory, delete_request, get_request, is_absent, put, put_re
 
 fn services() -> (Auth<Memory>, Kv<Memory>) {
     let (memory, guard) = (Memory::new(), Guard::new());
-    let auth = Auth::new(memory.clone(), guard.clone(), TaskTracker::new());
+    let auth = Auth::new(
+        memory.clone(),
+        guard.clone(),
+        TaskTracker::new(),
+        Handle::current(),
+    );
     (auth, Kv::new(memory, guard))
 }
 

@@ -1,12 +1,17 @@
-//! The Rust client against a cluster with authentication enabled.
+//! Logins and tokens, mostly through the Rust client.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::{Clock, NodeId, SystemClock};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{
-    AuthEnableRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
-    AuthenticateRequest,
+    AuthEnableRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
+    AuthUserGrantRoleRequest, AuthenticateRequest,
 };
 use quorate_api::v1;
 use quorate_client::{Client, Credentials, Error, OnCompaction, Worker};
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Request};
 
 use crate::cluster::{Cluster, LONG, database, soon, until};
@@ -178,5 +183,73 @@ async fn with_require_login_calls_and_streams_log_in_by_themselves() {
     for client in [unary, timestamps, watcher, node] {
         client.close().await;
     }
+    cluster.stop().await;
+}
+
+struct TenMinutesAhead;
+
+impl Clock for TenMinutesAhead {
+    fn unix_ms(&self) -> u64 {
+        SystemClock.unix_ms() + 600_000
+    }
+
+    fn monotonic_ns(&self) -> u64 {
+        SystemClock.monotonic_ns()
+    }
+}
+
+async fn use_token(cluster: &Cluster, number: usize, token: &str) -> Result<(), Code> {
+    let mut auth = AuthClient::new(cluster.channel(number));
+    let response = soon(auth.auth_status(with_token(token, AuthStatusRequest {}))).await;
+    response.map(drop).map_err(|status| status.code())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fresh_token_works_everywhere_when_one_clock_is_ahead() {
+    let cluster = Cluster::configured(3, |number, builder| match number {
+        2 => builder.clock(Arc::new(TenMinutesAhead)),
+        _ => builder,
+    })
+    .await;
+    enable_auth(&cluster).await;
+    for leader in 0..3 {
+        let from = cluster.leader().await;
+        if from != leader {
+            let to = Some(NodeId(cluster.node(leader)));
+            cluster
+                .at(from)
+                .replica()
+                .hand_over(to, Instant::now() + LONG)
+                .await
+                .unwrap();
+            cluster.leader().await;
+        }
+        for issuer in 0..3 {
+            let token = log_in(&cluster, issuer, "root").await;
+            for number in 0..3 {
+                let used = use_token(&cluster, number, &token).await;
+                assert_eq!(
+                    used,
+                    Ok(()),
+                    "leader {leader}, issued by {issuer}, used at {number}"
+                );
+            }
+        }
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unused_token_expires_after_the_configured_lifetime_on_an_idle_cluster() {
+    const TTL: Duration = Duration::from_secs(1);
+    let cluster = Cluster::configured(3, |_, builder| builder.auth_token_ttl(TTL)).await;
+    enable_auth(&cluster).await;
+    let token = log_in(&cluster, 0, "root").await;
+    until("the token has expired", || async {
+        // Each use extends the lifetime.
+        sleep(2 * TTL).await;
+        (use_token(&cluster, 1, &token).await == Err(Code::Unauthenticated)).then_some(())
+    })
+    .await;
     cluster.stop().await;
 }

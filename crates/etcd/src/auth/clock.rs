@@ -1,0 +1,138 @@
+//! The time by which tokens are dated.
+//!
+//! One replica issues a token and another checks its age, so their wall clocks alone would reject fresh tokens under clock
+//! skew. The leader's clock is the common reference: a token is dated no earlier than that, and has expired only if the
+//! leader's clock agrees.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_host::Clock;
+use quorate_replica::machine::Command;
+use quorate_types::Term;
+use tokio::time::Instant;
+
+use crate::node::Node;
+
+/// The largest correction. Log time never goes back, so one wrong clock must not make tokens last for ever.
+const SKEW_MAX_MS: u64 = 3_600_000;
+/// How long a sample of the leader's clock is used.
+const SAMPLE_VALID_FOR: Duration = Duration::from_secs(10);
+/// A younger sample is not replaced, because each costs a log entry.
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+
+/// The local wall clock, and the latest sample of the leader's.
+pub(super) struct TokenClock {
+    wall: Arc<dyn Clock>,
+    sample: Mutex<Option<Sample>>,
+}
+
+#[derive(Clone, Copy)]
+struct Sample {
+    leader_ms: u64,
+    taken: Instant,
+    term: Term,
+}
+
+impl TokenClock {
+    pub(super) fn new(wall: Arc<dyn Clock>) -> Self {
+        Self {
+            wall,
+            sample: Mutex::new(None),
+        }
+    }
+
+    /// The issue time of a new token, in Unix milliseconds.
+    pub(super) fn issue_ms(&self) -> u64 {
+        let wall_ms = self.wall.unix_ms();
+        wall_ms.max(self.leader_ms(wall_ms))
+    }
+
+    /// The time at which a token's age is measured.
+    pub(super) fn check_ms(&self) -> u64 {
+        let wall_ms = self.wall.unix_ms();
+        wall_ms.min(self.leader_ms(wall_ms))
+    }
+
+    /// Samples the leader's clock. If that fails, the wall clock is used alone.
+    pub(super) async fn synchronize<N: Node>(&self, node: &N, deadline: Instant) {
+        let (taken, term) = (Instant::now(), node.stamp().term);
+        let latest = *self.sample();
+        if latest.is_some_and(|sample| sample.term == term && sample.taken.elapsed() < SAMPLE_EVERY) {
+            return;
+        }
+        // Log time advances only with an entry. This one changes nothing, and every release with users can apply it.
+        let nothing = Command::ExpireKvLeases { grants: Vec::new() };
+        if Box::pin(node.propose(nothing, deadline)).await.is_ok()
+            && let Ok(image) = node.read_stale()
+        {
+            let leader_ms = image.log_time().0;
+            *self.sample() = Some(Sample {
+                leader_ms,
+                taken,
+                term,
+            });
+        }
+    }
+
+    fn leader_ms(&self, wall_ms: u64) -> u64 {
+        let latest = *self.sample();
+        let Some(sample) = latest.filter(|sample| sample.taken.elapsed() < SAMPLE_VALID_FOR) else {
+            return wall_ms;
+        };
+        let elapsed_ms = u64::try_from(sample.taken.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = sample.leader_ms.saturating_add(elapsed_ms);
+        now_ms.clamp(
+            wall_ms.saturating_sub(SKEW_MAX_MS),
+            wall_ms.saturating_add(SKEW_MAX_MS),
+        )
+    }
+
+    fn sample(&self) -> MutexGuard<'_, Option<Sample>> {
+        self.sample.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WALL_MS: u64 = 10 * SKEW_MAX_MS;
+
+    struct Stopped;
+
+    impl Clock for Stopped {
+        fn unix_ms(&self) -> u64 {
+            WALL_MS
+        }
+
+        fn monotonic_ns(&self) -> u64 {
+            0
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_leaders_clock_counts_in_a_tokens_favour_within_bounds() {
+        let clock = TokenClock::new(Arc::new(Stopped));
+        let cases = [
+            (WALL_MS + 5, WALL_MS + 5, WALL_MS),
+            (WALL_MS - 5, WALL_MS, WALL_MS - 5),
+            (u64::MAX, WALL_MS + SKEW_MAX_MS, WALL_MS),
+            (0, WALL_MS, WALL_MS - SKEW_MAX_MS),
+        ];
+        for (leader_ms, issue_ms, check_ms) in cases {
+            *clock.sample() = Some(Sample {
+                leader_ms,
+                taken: Instant::now(),
+                term: Term(1),
+            });
+            assert_eq!(
+                (clock.issue_ms(), clock.check_ms()),
+                (issue_ms, check_ms),
+                "{leader_ms}"
+            );
+        }
+        tokio::time::advance(SAMPLE_VALID_FOR).await;
+        assert_eq!(clock.check_ms(), WALL_MS, "the sample is too old");
+    }
+}
