@@ -183,6 +183,11 @@ pub(crate) fn no_password_user() -> Status {
     Status::unknown("auth: authentication failed, password was given for no password user")
 }
 
+/// A bcrypt hash instead of a password.
+pub(crate) fn hashed_password() -> Status {
+    Status::invalid_argument("etcdserver: hashedPassword is not supported; send the password itself")
+}
+
 /// There are no tokens.
 pub(crate) fn auth_not_enabled() -> Status {
     Status::failed_precondition("etcdserver: authentication is not enabled")

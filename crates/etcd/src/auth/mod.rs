@@ -128,6 +128,14 @@ impl<N: Node> Auth<N> {
     }
 }
 
+/// A bcrypt hash cannot be verified here, and ignoring it would set the empty password. With both, etcd uses the password.
+fn reject_hash_alone(password: &str, hashed_password: &str) -> Result<(), Status> {
+    match password.is_empty() && !hashed_password.is_empty() {
+        true => Err(error::hashed_password()),
+        false => Ok(()),
+    }
+}
+
 #[tonic::async_trait]
 impl<N: Node> auth_server::Auth for Auth<N> {
     async fn auth_enable(&self, request: Request<AuthEnableRequest>) -> Answer<AuthEnableResponse> {
@@ -189,7 +197,10 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         let no_password = request.options.is_some_and(|options| options.no_password);
         let password = match no_password {
             true => None,
-            false => Some(self.derive(&shown, request.password, deadline).await?),
+            false => {
+                reject_hash_alone(&request.password, &request.hashed_password)?;
+                Some(self.derive(&shown, request.password, deadline).await?)
+            }
         };
         let change = KvAuthChange::AddUser {
             name: request.name,
@@ -228,7 +239,12 @@ impl<N: Node> auth_server::Auth for Auth<N> {
     ) -> Answer<AuthUserChangePasswordResponse> {
         let deadline = deadline::of(request.metadata());
         let shown = Credentials::of(request.metadata());
-        let AuthUserChangePasswordRequest { name, password, .. } = request.into_inner();
+        let AuthUserChangePasswordRequest {
+            name,
+            password,
+            hashed_password,
+        } = request.into_inner();
+        reject_hash_alone(&password, &hashed_password)?;
         // As in etcd, none fits from then on.
         let password = match password.is_empty() {
             true => None,

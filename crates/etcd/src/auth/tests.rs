@@ -365,3 +365,33 @@ async fn what_changes_under_way_is_judged_again() {
         "nobody knows better"
     );
 }
+
+#[tokio::test]
+async fn a_hashed_password_alone_is_rejected_and_changes_nothing() {
+    let (auth, _) = services();
+    enable(&auth.node);
+    let unsupported = error(
+        Code::InvalidArgument,
+        "hashedPassword is not supported; send the password itself",
+    );
+    let hashed = |password: &str| AuthUserAddRequest {
+        hashed_password: "JDJhJDEwJA==".to_owned(),
+        ..add("two", password)
+    };
+    assert_eq!(told(auth.user_add(by("root", hashed(""))).await), unsupported);
+    assert!(auth.node.image().kv_auth().user("two").is_none());
+    auth.user_add(by("root", hashed("secret")))
+        .await
+        .expect("the password counts");
+
+    let change = AuthUserChangePasswordRequest {
+        name: "two".to_owned(),
+        password: String::new(),
+        hashed_password: "JDJhJDEwJA==".to_owned(),
+    };
+    assert_eq!(
+        told(auth.user_change_password(by("root", change)).await),
+        unsupported
+    );
+    log_in(&auth, "two", "secret").await.expect("the old password");
+}
