@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate_client::{Client, TlsFiles, v1};
+use quorate_client::{Client, Credentials, TlsFiles, v1};
 use tokio::runtime::Builder;
+use tokio::time::sleep;
 
 use crate::exit::Failure;
 use crate::input::address::{Endpoint, endpoints};
@@ -17,6 +18,9 @@ use crate::output::{Format, Output};
 pub(crate) const HEADING: &str = "Cluster and output";
 /// The client library's limit: a day.
 const DEADLINE_MS_MAX: u64 = 86_400_000;
+
+/// How often [`reached`] checks whether a replica has reported the members.
+const MEMBERS_POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// The value of one `--seeds`, which may be repeated.
 type Endpoints = Vec<Endpoint>;
@@ -48,6 +52,14 @@ pub(crate) struct Connection {
     /// The private key of --tls-cert (PEM)
     #[arg(long, global = true, env = "QUORATE_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
+
+    /// The etcd user to log in as, if authentication is enabled: NAME:PASSWORD, or NAME with --password-file
+    #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME[:PASSWORD]")]
+    user: Option<String>,
+
+    /// A file that holds the password of --user
+    #[arg(long, global = true, env = "QUORATE_PASSWORD_FILE", value_name = "FILE")]
+    password_file: Option<PathBuf>,
 
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
@@ -82,9 +94,25 @@ impl Connection {
             Some(files) => client.tls(files),
             None => client,
         };
+        let client = match self.credentials()? {
+            Some(credentials) => client.credentials(credentials),
+            None => client,
+        };
         client
             .connect()
             .map_err(|error| Failure::Usage(format!("--{error}")))
+    }
+
+    fn credentials(&self) -> Result<Option<Credentials>, Failure> {
+        match (&self.user, self.password_file.as_deref()) {
+            (Some(user), file) => Credentials::parse(user, file)
+                .map(Some)
+                .map_err(|error| Failure::Usage(format!("--{error}"))),
+            (None, Some(_)) => Err(Failure::Usage(
+                "--password-file needs --user or QUORATE_USER".to_owned(),
+            )),
+            (None, None) => Ok(None),
+        }
     }
 
     fn tls(&self) -> Result<Option<TlsFiles>, Failure> {
@@ -161,8 +189,18 @@ pub(crate) async fn reached(client: &Client) -> Result<(), Failure> {
             pending::<()>().await;
         }
     };
+    // With `require_login`, that read needs a leader. The topology does not.
+    let has_members = async {
+        loop {
+            sleep(MEMBERS_POLL_EVERY).await;
+            if !client.members().is_empty() {
+                break;
+            }
+        }
+    };
     tokio::select! {
         ready = client.ready() => Ok(ready.map(drop)?),
         () = answered => Ok(()),
+        () = has_members => Ok(()),
     }
 }

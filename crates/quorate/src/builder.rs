@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_etcd::LeasePolicy;
+use quorate_etcd::limits::TOKEN_TTL;
+use quorate_etcd::{LeasePolicy, TokenChecker};
 use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
 use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
 use quorate_server::{Life, Options, Server};
@@ -16,6 +17,7 @@ use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::auth::{self, EtcdUsers};
 use crate::coordinator::Coordinator;
 use crate::error::StartError;
 use crate::listen::{self, Bound};
@@ -38,6 +40,8 @@ pub struct Builder {
     session_grace: Duration,
     compaction: Option<AutoCompaction>,
     etcd: quorate_etcd::Settings,
+    is_login_required: bool,
+    token_ttl: Duration,
     kv_quota_bytes: Option<u64>,
     version: String,
     options: Options,
@@ -67,6 +71,8 @@ impl Builder {
             session_grace: SESSION_GRACE_DEFAULT,
             compaction: None,
             etcd: quorate_etcd::Settings::default(),
+            is_login_required: false,
+            token_ttl: TOKEN_TTL,
             kv_quota_bytes: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             options: Options::default(),
@@ -163,6 +169,21 @@ impl Builder {
     /// Sets the maximum number of operations in an etcd transaction sent to this replica. The default is 128.
     pub fn txn_ops_max(mut self, ops: usize) -> Self {
         self.etcd.txn_ops_max = ops;
+        self
+    }
+
+    /// If true, the coordinator API needs a login as any etcd user while authentication is on; only status and
+    /// topology stay open. By default only backups and changes of members or leader need one. Use the same value on
+    /// every replica.
+    pub fn require_login(mut self, required: bool) -> Self {
+        self.is_login_required = required;
+        self
+    }
+
+    /// Sets how long a token stays valid after its issue, or after its last use at this replica. The default is five
+    /// minutes, and a value below one second is raised to that. Use the same value on every replica.
+    pub fn auth_token_ttl(mut self, ttl: Duration) -> Self {
+        self.token_ttl = ttl.max(Duration::from_secs(1));
         self
     }
 
@@ -279,7 +300,7 @@ impl Builder {
             },
             Surroundings {
                 network: replicas,
-                clock: self.clock,
+                clock: Arc::clone(&self.clock),
             },
         )
         .await;
@@ -292,12 +313,29 @@ impl Builder {
             Some(_) => quorate_etcd::Scheme::Https,
             None => quorate_etcd::Scheme::Http,
         };
+        let tokens = TokenChecker::new(replica.clone(), self.clock, self.token_ttl);
+        let users = Arc::new(EtcdUsers {
+            tokens: tokens.clone(),
+            is_login_required: self.is_login_required,
+        });
+        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.is_some()));
+        // Not the clients' runtime, whose threads may have a low priority.
+        let hashing = Handle::current();
         let etcd = |life: &Life| {
-            quorate_etcd::routes(replica.clone(), scheme, &self.etcd, &life.ending, &life.tasks)
+            quorate_etcd::routes(
+                replica.clone(),
+                scheme,
+                &self.etcd,
+                &tokens,
+                &hashing,
+                &life.ending,
+                &life.tasks,
+            )
         };
-        let server = Server::start(replica.clone(), listeners, self.options, etcd);
+        let server = Server::start(replica.clone(), listeners, self.options, users, etcd);
         tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
         let mut tasks = JoinSet::new();
+        tasks.spawn(auth::log_warnings(replica.clone()));
         if let Some(tls) = tls {
             tasks.spawn(tls.keep_fresh());
         }

@@ -106,6 +106,20 @@ pub(crate) const SETTINGS: &[Setting] = &[
         help: "Require clients to present a certificate from this CA (PEM)",
     },
     Setting {
+        flag: "require-login",
+        value: "BOOL",
+        default: Some("false"),
+        help: "While etcd authentication is enabled, also require a login for the catalog, workers and the rest \
+               of the coordinator API. Use the same value on all replicas",
+    },
+    Setting {
+        flag: "auth-token-ttl",
+        value: "SECONDS",
+        default: Some("300"),
+        help: "How long a login token stays valid after its issue or its last use: seconds, or a duration such \
+               as `1h`",
+    },
+    Setting {
         flag: "profile",
         value: "PROFILE",
         default: Some("zone"),

@@ -1,22 +1,23 @@
-//! Who calls, and whether they may.
+//! Authorises requests.
 //!
-//! Promises: while authentication is off, a call costs a look at one flag more. While it is on, a read is judged on the very
-//! state that it is answered from, and a write both here, which spares the log what would be refused, and where it is applied,
-//! which cannot be raced. What only an old state refuses is asked again of a new one, so a login, a grant or a password that
-//! was acknowledged at one replica counts at all others at once; in etcd it may take another moment. Left out on purpose: the
-//! common name of a client's certificate, which etcd takes for a user when it is told to: it does not get here through the
-//! connection's layers.
+//! A write is checked here, which keeps most rejected ones out of the log, and again when it is applied. Everything else is
+//! checked against a state that [`super::freshness`] has confirmed, and a read against the state that it is served from. A
+//! rejection by an older state is checked again on a current one, so a login or a grant counts on all replicas at once.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_host::{Clock, SystemClock};
+use quorate_host::Clock;
+use quorate_replica::Unavailable;
 use quorate_replica::machine::{Command, Image, KvAuthRule, KvCaller, KvNeed, KvSecret, Refusal, Reply};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::clock::TokenClock;
+use super::freshness::{Freshness, Recent};
 use super::seen::Seen;
-use super::token;
+use super::token::{self, Token};
 use crate::error;
 use crate::node::{self, Node};
 
@@ -38,55 +39,70 @@ impl Credentials {
         let token = token.and_then(|token| token.to_str().ok());
         Self(token.map(|token| token.strip_prefix(BEARER).unwrap_or(token).into()))
     }
+
+    /// Its token, if this cluster signed it and its user's password has not changed since. It may have expired.
+    fn verified(&self, image: &Image) -> Option<Token> {
+        let auth = image.kv_auth();
+        let token = token::read(auth.secret()?, self.0.as_deref()?)?;
+        auth.standing(&token.by).is_some().then_some(token)
+    }
 }
 
-/// Why a call is refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Denied {
-    /// Its token is none, or no longer.
+/// Why a request is not authorised.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Denied {
+    /// Its token is invalid or has expired.
     Token,
-    /// Its user may not, or there is none.
+    /// It has no token, or its user lacks the permission.
     Rule(KvAuthRule),
+    /// There is no current state to check it against.
+    Unavailable(Unavailable),
 }
 
-/// See the module; cheap to clone.
+/// Checks the credentials and permissions of requests. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Guard {
     seen: Arc<Seen>,
-    clock: Arc<dyn Clock>,
+    freshness: Arc<Freshness>,
+    clock: Arc<TokenClock>,
 }
 
 impl Guard {
+    #[cfg(test)]
     pub(crate) fn new() -> Self {
-        Self::with(Arc::new(SystemClock))
+        Self::with(Arc::new(quorate_host::SystemClock), crate::limits::TOKEN_TTL)
     }
 
-    pub(super) fn with(clock: Arc<dyn Clock>) -> Self {
+    pub(super) fn with(clock: Arc<dyn Clock>, token_ttl: Duration) -> Self {
         Self {
-            seen: Arc::default(),
-            clock,
+            seen: Arc::new(Seen::new(token_ttl)),
+            freshness: Arc::default(),
+            clock: Arc::new(TokenClock::new(clock)),
         }
+    }
+
+    /// Samples the leader's clock, which dates new tokens.
+    pub(super) async fn synchronize_clock<N: Node>(&self, node: &N, deadline: Instant) {
+        self.clock.synchronize(node, deadline).await;
     }
 
     /// A token for a user that has proved to be one.
     pub(super) fn token(&self, secret: &KvSecret, by: &KvCaller) -> String {
-        token::give(secret, by, self.clock.unix_ms())
+        token::give(secret, by, self.clock.issue_ms())
     }
 
-    /// Who calls, as a state knows them; `None` while authentication is off there, or when nobody says so.
+    /// The caller, or `None` if the request has no token.
     fn caller(&self, image: &Image, shown: &Credentials) -> Result<Option<KvCaller>, Denied> {
-        let auth = image.kv_auth();
-        let (true, Some(text)) = (auth.is_on(), &shown.0) else {
+        if shown.0.is_none() {
             return Ok(None);
-        };
-        let token = auth.secret().and_then(|secret| token::read(secret, text));
-        let token = token.filter(|token| auth.standing(&token.by).is_some());
-        let good = token.filter(|token| self.seen.is_good(token, self.clock.unix_ms(), Instant::now()));
-        good.map(|token| Some(token.by)).ok_or(Denied::Token)
+        }
+        let is_live = |token: &Token| self.seen.is_good(token, self.clock.check_ms(), Instant::now());
+        let token = shown.verified(image).filter(is_live);
+        token.map(|token| Some(token.by)).ok_or(Denied::Token)
     }
 
     /// Whether a call may do something, judged on this state; and who calls.
-    pub(crate) fn judge(
+    fn judge(
         &self,
         image: &Image,
         shown: &Credentials,
@@ -100,7 +116,24 @@ impl Guard {
         Ok(by)
     }
 
-    /// The same, judged on a newer state when this one says no; gives the state that says yes.
+    /// The final decision, on a current state. A token that seems expired is checked again by the leader's clock.
+    pub(super) async fn check<N: Node>(
+        &self,
+        node: &N,
+        image: &Image,
+        shown: &Credentials,
+        need: &KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<Option<KvCaller>, Denied> {
+        let judged = self.judge(image, shown, need);
+        if judged != Err(Denied::Token) || shown.verified(image).is_none() {
+            return judged;
+        }
+        self.clock.synchronize(node, deadline).await;
+        self.judge(image, shown, need)
+    }
+
+    /// Checks against this state, and against a current one if this one says no; gives the state that says yes.
     pub(crate) async fn admit<N: Node>(
         &self,
         node: &N,
@@ -117,11 +150,16 @@ impl Guard {
         let Ok(newer) = node.read(deadline).await else {
             return Err(denied);
         };
-        let by = self.judge(&newer, shown, need)?;
+        let by = self.check(node, &newer, shown, need, deadline).await?;
         Ok((newer, by))
     }
 
-    /// Whether a call may do what is not done on a state of the keys.
+    /// The state for a serializable read or a new watch.
+    pub(crate) async fn recent<N: Node>(&self, node: &N, deadline: Instant) -> Result<Recent, Unavailable> {
+        self.freshness.recent_or_local(node, deadline).await
+    }
+
+    /// Checks a request against the current state, behind a read barrier.
     pub(crate) async fn require<N: Node>(
         &self,
         node: &N,
@@ -129,17 +167,52 @@ impl Guard {
         need: &KvNeed<'_>,
         deadline: Instant,
     ) -> Result<(), Denied> {
-        if !node.auth_is_on() {
-            return Ok(());
-        }
-        // Not part of a group, or stopped: whatever is asked for says so.
-        let Ok(image) = node.read_stale() else {
-            return Ok(());
-        };
+        let image = self.freshness.current(node, deadline).await;
+        let image = image.map_err(Denied::Unavailable)?;
+        self.check(node, &image, shown, need, deadline).await.map(drop)
+    }
+
+    /// Checks a request against a state that a recent read barrier confirmed. Unlike [`Self::recent`], it needs a leader.
+    pub(super) async fn require_recent<N: Node>(
+        &self,
+        node: &N,
+        shown: &Credentials,
+        need: &KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<(), Denied> {
+        let image = self.freshness.recent(node, deadline).await;
+        let image = image.map_err(Denied::Unavailable)?;
         self.admit(node, image, shown, need, deadline).await.map(drop)
     }
 
-    /// The state to answer a call from, which may read it.
+    /// Checks a request against the local state, however old. For status probes, which must work without a leader.
+    pub(crate) async fn require_local<N: Node>(
+        &self,
+        node: &N,
+        shown: &Credentials,
+        need: &KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<(), Denied> {
+        let image = node.read_stale().map_err(Denied::Unavailable)?;
+        self.admit(node, image, shown, need, deadline).await.map(drop)
+    }
+
+    /// Checks a keepalive. Once the replica has caught up after its start, this no longer waits for entries to be applied:
+    /// a lagging replica must not cost live clients their leases.
+    pub(crate) async fn require_for_keepalive<N: Node>(
+        &self,
+        node: &N,
+        shown: &Credentials,
+        need: &KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<(), Denied> {
+        match self.freshness.was_current() {
+            true => self.require_local(node, shown, need, deadline).await,
+            false => self.require(node, shown, need, deadline).await,
+        }
+    }
+
+    /// Checks a read of `image`, which must come from a read barrier or from [`Self::recent`]. Returns the state to serve.
     pub(crate) async fn read<N: Node>(
         &self,
         node: &N,

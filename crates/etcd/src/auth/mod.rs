@@ -6,8 +6,11 @@
 //! common names of certificates. A change of users or roles moves neither the keys' revision nor the watches that go on:
 //! those were judged when they were created, as in etcd.
 //!
-//! Where things are: `guard` is what the other services ask, `token` and `seen` are what callers show.
+//! Where things are: `guard` is what the other services ask, `freshness` chooses the state that it checks, `token` and `seen` are what callers show.
 
+mod checker;
+mod clock;
+mod freshness;
 mod guard;
 mod password;
 mod seen;
@@ -32,6 +35,7 @@ use quorate_host::entropy;
 use quorate_replica::machine::{
     Command, Image, KvAuthChange, KvAuthRule, KvCaller, KvNeed, KvPassword, KvSecret, Reply,
 };
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tonic::metadata::MetadataMap;
@@ -40,7 +44,9 @@ use tonic::{Request, Response, Status};
 use crate::convert::auth as convert;
 use crate::node::Node;
 use crate::{deadline, error};
-pub(crate) use guard::{Credentials, Denied, Guard};
+pub use checker::TokenChecker;
+pub use guard::Denied;
+pub(crate) use guard::{Credentials, Guard};
 use password::Passwords;
 
 /// What a call ends with.
@@ -53,12 +59,12 @@ pub(crate) struct Auth<N> {
 }
 
 impl<N: Node> Auth<N> {
-    /// What is derived from passwords is left to `tasks`.
-    pub(crate) fn new(node: N, guard: Guard, tasks: TaskTracker) -> Self {
+    /// Passwords are hashed on blocking threads of `hashing`, tracked by `tasks`.
+    pub(crate) fn new(node: N, guard: Guard, tasks: TaskTracker, hashing: Handle) -> Self {
         Self {
             node,
             guard,
-            passwords: Passwords::new(tasks),
+            passwords: Passwords::new(tasks, hashing),
         }
     }
 
@@ -94,7 +100,8 @@ impl<N: Node> Auth<N> {
     ) -> Result<(Option<ResponseHeader>, Image), Status> {
         let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
         let image = self.now(deadline).await?;
-        self.guard.judge(&image, &shown, need).map_err(error::denied)?;
+        let checked = self.guard.check(&self.node, &image, &shown, need, deadline);
+        checked.await.map_err(error::denied)?;
         Ok((Some(self.header(&image)), image))
     }
 
@@ -118,6 +125,14 @@ impl<N: Node> Auth<N> {
         required.await.map_err(error::denied)?;
         let derived = self.passwords.derive(password, deadline).await;
         derived.map_err(|_| error::too_many_requests())
+    }
+}
+
+/// A bcrypt hash cannot be verified here, and ignoring it would set the empty password. With both, etcd uses the password.
+fn reject_hash_alone(password: &str, hashed_password: &str) -> Result<(), Status> {
+    match password.is_empty() && !hashed_password.is_empty() {
+        true => Err(error::hashed_password()),
+        false => Ok(()),
     }
 }
 
@@ -163,6 +178,7 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         if !fits.map_err(|_| error::too_many_requests())? {
             return Err(error::auth_failed());
         }
+        self.guard.synchronize_clock(&self.node, deadline).await;
         // Of the state that had the password: when it was changed meanwhile, the token is worth nothing.
         let by = KvCaller {
             revision: auth.revision(),
@@ -181,7 +197,10 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         let no_password = request.options.is_some_and(|options| options.no_password);
         let password = match no_password {
             true => None,
-            false => Some(self.derive(&shown, request.password, deadline).await?),
+            false => {
+                reject_hash_alone(&request.password, &request.hashed_password)?;
+                Some(self.derive(&shown, request.password, deadline).await?)
+            }
         };
         let change = KvAuthChange::AddUser {
             name: request.name,
@@ -220,7 +239,12 @@ impl<N: Node> auth_server::Auth for Auth<N> {
     ) -> Answer<AuthUserChangePasswordResponse> {
         let deadline = deadline::of(request.metadata());
         let shown = Credentials::of(request.metadata());
-        let AuthUserChangePasswordRequest { name, password, .. } = request.into_inner();
+        let AuthUserChangePasswordRequest {
+            name,
+            password,
+            hashed_password,
+        } = request.into_inner();
+        reject_hash_alone(&password, &hashed_password)?;
         // As in etcd, none fits from then on.
         let password = match password.is_empty() {
             true => None,
@@ -299,5 +323,7 @@ impl<N: Node> auth_server::Auth for Auth<N> {
     }
 }
 
+#[cfg(test)]
+mod stale_tests;
 #[cfg(test)]
 mod tests;

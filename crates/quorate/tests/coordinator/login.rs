@@ -1,0 +1,255 @@
+//! Logins and tokens, mostly through the Rust client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::{Clock, NodeId, SystemClock};
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::{
+    AuthEnableRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
+    AuthUserGrantRoleRequest, AuthenticateRequest,
+};
+use quorate_api::v1;
+use quorate_client::{Client, Credentials, Error, OnCompaction, Worker};
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Request};
+
+use crate::cluster::{Cluster, LONG, database, soon, until};
+
+const PASSWORD: &str = "secret";
+
+/// Adds the users `root` and `worker`, which has no role, and enables authentication.
+pub(crate) async fn enable_auth(cluster: &Cluster) {
+    cluster.settled().await;
+    let mut auth = AuthClient::new(cluster.channel(0));
+    for name in ["root", "worker"] {
+        let add = AuthUserAddRequest {
+            name: name.to_owned(),
+            password: PASSWORD.to_owned(),
+            ..AuthUserAddRequest::default()
+        };
+        soon(auth.user_add(add)).await.unwrap();
+    }
+    let grant = AuthUserGrantRoleRequest {
+        user: "root".to_owned(),
+        role: "root".to_owned(),
+    };
+    soon(auth.user_grant_role(grant)).await.unwrap();
+    soon(auth.auth_enable(AuthEnableRequest {})).await.unwrap();
+}
+
+/// Logs in at one replica, and returns the token.
+async fn log_in(cluster: &Cluster, number: usize, name: &str) -> String {
+    let request = AuthenticateRequest {
+        name: name.to_owned(),
+        password: PASSWORD.to_owned(),
+    };
+    let response = soon(AuthClient::new(cluster.channel(number)).authenticate(request)).await;
+    response.unwrap().into_inner().token
+}
+
+fn with_token<T>(token: &str, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("token", token.parse().unwrap());
+    request
+}
+
+fn client_as(cluster: &Cluster, name: &str, password: &str) -> Client {
+    let seeds = cluster.listed.iter().map(|listed| listed.client_address.clone());
+    let builder = Client::builder(seeds).deadline(LONG);
+    builder
+        .credentials(Credentials::new(name, password))
+        .connect()
+        .unwrap()
+}
+
+fn assert_denied<T>(result: Result<T, Error>, want: &str) {
+    match result.map(drop) {
+        Err(Error::Denied { message }) => assert!(message.contains(want), "{message}"),
+        other => panic!("not denied with {want:?}: {other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_and_changes_of_members_or_leader_need_the_root_role() {
+    let mut cluster = Cluster::start(3).await;
+    let root = client_as(&cluster, "root", PASSWORD);
+    root.snapshots()
+        .save()
+        .await
+        .map(drop)
+        .expect("credentials do no harm without authentication");
+    let learner = cluster.join().await;
+    let node = until("the learner has joined", || async {
+        cluster.at(learner).replica().identity()
+    })
+    .await
+    .1;
+    enable_auth(&cluster).await;
+    let removal = v1::ChangeMembersRequest {
+        remove: vec![node.0],
+        ..Default::default()
+    };
+
+    let others = [
+        (cluster.client().with_deadline(LONG), "needs a login"),
+        (
+            client_as(&cluster, "root", "guess"),
+            "wrong user name or password",
+        ),
+        (client_as(&cluster, "worker", PASSWORD), "needs the root role"),
+    ];
+    for (client, want) in others {
+        assert_denied(client.snapshots().save().await, want);
+        assert_denied(client.cluster().transfer_leadership(None).await, want);
+        assert_denied(client.cluster().change_members(removal.clone()).await, want);
+        client
+            .root()
+            .create_database(database(&want.replace(' ', "_")))
+            .await
+            .unwrap();
+        client.close().await;
+    }
+
+    root.snapshots().save().await.map(drop).unwrap();
+    assert_eq!(root.cluster().change_members(removal).await.unwrap().len(), 3);
+    root.cluster().transfer_leadership(None).await.unwrap();
+    root.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_client_logs_in_again_when_its_token_is_rejected() {
+    let cluster = Cluster::start(1).await;
+    enable_auth(&cluster).await;
+    let root = client_as(&cluster, "root", PASSWORD);
+    root.snapshots().save().await.map(drop).unwrap();
+
+    // Setting a password invalidates the user's tokens, even if it is the same one.
+    let change = AuthUserChangePasswordRequest {
+        name: "root".to_owned(),
+        password: PASSWORD.to_owned(),
+        ..AuthUserChangePasswordRequest::default()
+    };
+    let token = log_in(&cluster, 0, "root").await;
+    let mut auth = AuthClient::new(cluster.channel(0));
+    soon(auth.user_change_password(with_token(&token, change)))
+        .await
+        .unwrap();
+    let mut snapshots = v1::snapshots_client::SnapshotsClient::new(cluster.channel(0));
+    let rejected = soon(snapshots.save(with_token(&token, v1::SaveSnapshotRequest {}))).await;
+    assert_eq!(rejected.map(drop).unwrap_err().code(), Code::Unauthenticated);
+
+    root.snapshots().save().await.map(drop).unwrap();
+    root.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_require_login_calls_and_streams_log_in_by_themselves() {
+    let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
+    let anonymous = cluster.client().with_deadline(LONG);
+    anonymous
+        .root()
+        .create_database(database("before"))
+        .await
+        .expect("authentication is off");
+    enable_auth(&cluster).await;
+    assert_denied(
+        anonymous.root().create_database(database("after")).await,
+        "needs a login",
+    );
+    assert_denied(anonymous.timestamps().one().await, "needs a login");
+    anonymous.close().await;
+    let warnings = cluster.at(0).replica().auth_warnings().join("\n");
+    assert!(
+        warnings.contains("TLS") && !warnings.contains("require_login"),
+        "{warnings}"
+    );
+
+    // A client for each, so that each kind of stream is rejected once.
+    let [unary, timestamps, watcher, node] = std::array::from_fn(|_| client_as(&cluster, "worker", PASSWORD));
+    unary.root().create_database(database("after")).await.unwrap();
+    timestamps.timestamps().one().await.unwrap();
+    let request = v1::WatchRequest {
+        with_state: true,
+        ..Default::default()
+    };
+    let mut watch = watcher.watch(request, OnCompaction::End);
+    soon(watch.next()).await.unwrap().unwrap();
+    let worker = Worker::builder(&node, v1::WorkerKind::QueryNode, "q1", "q1:21123");
+    let worker = worker.on_assign(|_, _| async { Ok(()) }).start().await.unwrap();
+    worker.close().await.unwrap();
+    for client in [unary, timestamps, watcher, node] {
+        client.close().await;
+    }
+    cluster.stop().await;
+}
+
+struct TenMinutesAhead;
+
+impl Clock for TenMinutesAhead {
+    fn unix_ms(&self) -> u64 {
+        SystemClock.unix_ms() + 600_000
+    }
+
+    fn monotonic_ns(&self) -> u64 {
+        SystemClock.monotonic_ns()
+    }
+}
+
+async fn use_token(cluster: &Cluster, number: usize, token: &str) -> Result<(), Code> {
+    let mut auth = AuthClient::new(cluster.channel(number));
+    let response = soon(auth.auth_status(with_token(token, AuthStatusRequest {}))).await;
+    response.map(drop).map_err(|status| status.code())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fresh_token_works_everywhere_when_one_clock_is_ahead() {
+    let cluster = Cluster::configured(3, |number, builder| match number {
+        2 => builder.clock(Arc::new(TenMinutesAhead)),
+        _ => builder,
+    })
+    .await;
+    enable_auth(&cluster).await;
+    for leader in 0..3 {
+        let from = cluster.leader().await;
+        if from != leader {
+            let to = Some(NodeId(cluster.node(leader)));
+            cluster
+                .at(from)
+                .replica()
+                .hand_over(to, Instant::now() + LONG)
+                .await
+                .unwrap();
+            cluster.leader().await;
+        }
+        for issuer in 0..3 {
+            let token = log_in(&cluster, issuer, "root").await;
+            for number in 0..3 {
+                let used = use_token(&cluster, number, &token).await;
+                assert_eq!(
+                    used,
+                    Ok(()),
+                    "leader {leader}, issued by {issuer}, used at {number}"
+                );
+            }
+        }
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unused_token_expires_after_the_configured_lifetime_on_an_idle_cluster() {
+    const TTL: Duration = Duration::from_secs(1);
+    let cluster = Cluster::configured(3, |_, builder| builder.auth_token_ttl(TTL)).await;
+    enable_auth(&cluster).await;
+    let token = log_in(&cluster, 0, "root").await;
+    until("the token has expired", || async {
+        // Each use extends the lifetime.
+        sleep(2 * TTL).await;
+        (use_token(&cluster, 1, &token).await == Err(Code::Unauthenticated)).then_some(())
+    })
+    .await;
+    cluster.stop().await;
+}
