@@ -6,14 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_host::{SystemClock, entropy};
-use quorate_replica::{Listed, Listeners, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
-use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore};
-use quorate_types::MemberName;
+use quorate_replica::{Profile, Replica};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{database, soon, until};
 use crate::held_network::{Flow, HeldNetwork};
+use crate::paused;
 
 /// The replica that leads at first.
 const OLD: usize = 0;
@@ -22,64 +20,15 @@ const NEW_DATABASE: &str = "after";
 /// Lets everything that can happen without a timeout happen.
 const SETTLE: Duration = Duration::from_millis(10);
 
-fn listed(index: usize) -> Listed {
-    let address = |port: u16| format!("127.0.0.{}:{port}", index + 1);
-    Listed {
-        name: MemberName::new(format!("r{index}")).unwrap(),
-        client_address: address(2379),
-        peer_address: address(2380),
-        liveness_address: address(2382),
-    }
-}
-
-async fn start(network: &Arc<HeldNetwork>, index: usize) -> Replica {
-    let (me, network) = (listed(index), network.host(index));
-    let listeners = Listeners {
-        liveness: network.listen(&me.liveness_address).await.unwrap(),
-        peer: network.listen(&me.peer_address).await.unwrap(),
-    };
-    let config = ReplicaConfig {
-        joins: false,
-        name: me.name,
-        listed: (0..3).map(listed).collect(),
-        profile: if index == OLD { Profile::Zone } else { Profile::Lan },
-        snapshot: SnapshotEvery::default(),
-        session_grace: Duration::from_secs(1),
-        compaction: None,
-        orphan_grace: None,
-        kv_quota_bytes: u64::MAX,
-        version: "test".to_owned(),
-    };
-    let store = Arc::new(MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap());
-    let clock = Arc::new(SystemClock);
-    Replica::start(
-        config.checked().unwrap(),
-        store,
-        listeners,
-        Surroundings { network, clock },
-    )
-    .await
-}
-
 fn touches_old(flow: Flow) -> bool {
     flow.caller == OLD || flow.callee == OLD
 }
 
 /// Cuts [`OLD`] off while the acknowledgements of its last entry are in flight, and lets its successor commit a write.
 async fn depose(network: &Arc<HeldNetwork>) -> Vec<Replica> {
-    let mut replicas = Vec::new();
-    for index in 0..3 {
-        replicas.push(start(network, index).await);
-    }
+    let replicas = paused::cluster(network, &[Profile::Zone, Profile::Lan, Profile::Lan]).await;
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
-    let first = until("a leader", || (0..3).find(serves)).await;
-    sleep(Duration::from_secs(3)).await;
     let old = replicas[OLD].clone();
-    if first != OLD {
-        let (_, node) = old.identity().unwrap();
-        replicas[first].hand_over(Some(node), soon()).await.unwrap();
-    }
-    sleep(Duration::from_secs(1)).await;
     old.propose(&database("before"), None, soon()).await.unwrap();
     sleep(SETTLE).await;
 
@@ -98,10 +47,7 @@ async fn depose(network: &Arc<HeldNetwork>) -> Vec<Replica> {
 
 /// Whether a read at the deposed leader misses the new leader's write, while `meanwhile` opens parts of the network.
 fn reads_stale(meanwhile: impl AsyncFnOnce(&HeldNetwork)) -> bool {
-    entropy::seed(1);
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(async {
+    paused::run(async {
         let network = HeldNetwork::new();
         let replicas = depose(&network).await;
         let read = replicas[OLD].read(Instant::now() + Duration::from_secs(1));

@@ -11,6 +11,8 @@ mod held_network;
 mod ids;
 mod leases;
 mod members;
+mod order;
+mod paused;
 mod planning;
 mod relocation;
 mod timestamps;

@@ -1,0 +1,77 @@
+//! Whole clusters on a paused clock, over a network that a test can hold.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_host::{SystemClock, entropy};
+use quorate_replica::{Listed, Listeners, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
+use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore};
+use quorate_types::MemberName;
+use tokio::time::sleep;
+
+use crate::harness::{soon, until};
+use crate::held_network::HeldNetwork;
+
+/// Runs `test` on one thread, with a paused clock and seeded randomness.
+pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
+    entropy::seed(1);
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(test)
+}
+
+/// Starts one replica for each profile, and makes the first one the leader.
+pub(crate) async fn cluster(network: &Arc<HeldNetwork>, profiles: &[Profile]) -> Vec<Replica> {
+    let mut replicas = Vec::new();
+    for index in 0..profiles.len() {
+        replicas.push(start(network, profiles, index).await);
+    }
+    let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
+    let first = until("a leader", || (0..profiles.len()).find(serves)).await;
+    sleep(Duration::from_secs(3)).await;
+    if first != 0 {
+        let (_, node) = replicas[0].identity().unwrap();
+        replicas[first].hand_over(Some(node), soon()).await.unwrap();
+    }
+    sleep(Duration::from_secs(1)).await;
+    replicas
+}
+
+fn listed(index: usize) -> Listed {
+    let address = |port: u16| format!("127.0.0.{}:{port}", index + 1);
+    Listed {
+        name: MemberName::new(format!("r{index}")).unwrap(),
+        client_address: address(2379),
+        peer_address: address(2380),
+        liveness_address: address(2382),
+    }
+}
+
+async fn start(network: &Arc<HeldNetwork>, profiles: &[Profile], index: usize) -> Replica {
+    let (me, network) = (listed(index), network.host(index));
+    let listeners = Listeners {
+        liveness: network.listen(&me.liveness_address).await.unwrap(),
+        peer: network.listen(&me.peer_address).await.unwrap(),
+    };
+    let config = ReplicaConfig {
+        joins: false,
+        name: me.name,
+        listed: (0..profiles.len()).map(listed).collect(),
+        profile: profiles[index],
+        snapshot: SnapshotEvery::default(),
+        session_grace: Duration::from_secs(1),
+        compaction: None,
+        orphan_grace: None,
+        kv_quota_bytes: u64::MAX,
+        version: "test".to_owned(),
+    };
+    let store = Arc::new(MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap());
+    let clock = Arc::new(SystemClock);
+    Replica::start(
+        config.checked().unwrap(),
+        store,
+        listeners,
+        Surroundings { network, clock },
+    )
+    .await
+}
