@@ -4,15 +4,17 @@
 //! machine's answer or an [`Unavailable`] that says whether the command can have been executed. Concurrent proposals
 //! are handed to Raft in batches ([`crate::pace`]), in the order in which they arrived. During an election, or while a fresh leader waits for
 //! its first acknowledgement, or a new cluster for its features, proposals are held instead of failed, until their deadline.
+//! A batch is submitted only after Raft has appended the one before it, so a held proposal is never overtaken.
 //!
 //! Left out on purpose: retries after an unknown outcome. Only the client can retry, with the same request id.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::stream::ReadyChunks;
+use futures_util::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::base::BoxStream;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason};
@@ -24,6 +26,7 @@ use quorate_types::limits::PROPOSALS_IN_FLIGHT_MAX;
 use quorate_types::{Index, NodeId, Revision};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +38,7 @@ use crate::room::Room;
 use crate::rounds::{self, Rounds, rounds};
 use crate::unavailable::Unavailable;
 
-/// Proposals that go to Raft in one message. More concurrency than this does not make a flush cheaper.
+/// Proposals that go to Raft in one message, unless more were held. More concurrency than this does not make a flush cheaper.
 const BATCH_MAX: usize = 1_024;
 /// The log rests only until a batch has twice as many writes as it costs by itself. Waiting for all writers, of 64 or of 16, left the
 /// processors idle for a third to a half of the time (benches/etcd-speed.md).
@@ -225,19 +228,19 @@ impl ProposerTask {
                 }
                 () = stop.cancelled() => break,
             };
+            let appended = tokio::select! {
+                biased;
+                appended = self.append(batch) => appended,
+                () = stop.cancelled() => break,
+            };
+            let Some((batch, results)) = appended else {
+                continue;
+            };
             let writes = batch.len();
             unanswered += writes;
             pace = Pace::behind(unanswered, ENOUGH, Instant::now());
-            // Submitting here, one batch after the other, keeps the order of arrival; only the waiting is spread.
-            let waiting = Waiting {
-                me: self.me,
-                raft: self.raft.clone(),
-                leadership: self.leadership.clone(),
-            };
-            let submitted = waiting.submit(&batch).await;
             batches.spawn(async move {
-                let held = waiting.answers(batch, submitted).await;
-                waiting.hold(held).await;
+                respond(batch, results).await;
                 writes
             });
         }
@@ -249,93 +252,23 @@ impl ProposerTask {
         let leadership = self.leadership.borrow();
         !*self.settled.borrow() && (leadership.is_me || leadership.leader.is_none())
     }
-}
 
-/// What to do after Raft did not take a proposal, or lost it.
-enum After {
-    Answer(Unavailable),
-    /// Nobody leads that we know of, or we lead and wait for the first acknowledgement: it was not proposed, keep it.
-    Hold,
-}
-
-/// A batch's view of the leadership while it waits.
-struct Waiting {
-    me: NodeId,
-    raft: Raft,
-    leadership: watch::Receiver<Leadership>,
-}
-
-impl Waiting {
-    fn after(&self, error: ClientWriteError<TypeConfig>) -> After {
-        match error {
-            ClientWriteError::ForwardToLeader(forward) => {
-                let lease_pending = forward.reason == ForwardReason::LeaseExpired;
-                let leadership = self.leadership.borrow();
-                match &leadership.leader {
-                    Some(leader) if leader.node != self.me && !lease_pending => {
-                        After::Answer(Unavailable::not_leader(&leadership))
-                    }
-                    _ => After::Hold,
-                }
-            }
-            // It was appended here and then replaced by another leader's entries. That leader may have had it, too.
-            ClientWriteError::LogEntryDiscarded(_) => After::Answer(Unavailable::OutcomeUnknown),
-            // Neither can follow from a plain write.
-            ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {
-                After::Answer(Unavailable::OutcomeUnknown)
-            }
-        }
-    }
-
-    async fn submit(&self, batch: &[Queued]) -> Option<Results> {
-        let entries: Vec<CommandBytes> = batch
-            .iter()
-            .map(|queued| CommandBytes(queued.entry.clone()))
-            .collect();
-        self.raft.client_write_many(entries).await.ok()
-    }
-
-    /// Answers the proposals of a batch as their results come; gives back those that must be held.
-    async fn answers(&self, batch: Vec<Queued>, results: Option<Results>) -> Vec<Queued> {
-        let Some(results) = results else {
-            for queued in batch {
-                queued.answer(Err(Unavailable::Stopped));
-            }
-            return Vec::new();
-        };
-        let mut results = together(results);
-        let mut waiting = batch.into_iter();
-        let mut held = Vec::new();
-        while waiting.len() > 0
-            && let Some(ready) = results.next().await
-        {
-            for (result, queued) in ready.into_iter().zip(&mut waiting) {
-                match result {
-                    Ok(Ok(response)) => queued.answer(Ok(response.response)),
-                    Ok(Err(error)) => match self.after(error) {
-                        After::Answer(error) => queued.answer(Err(error)),
-                        After::Hold => held.push(queued),
-                    },
-                    Err(_) => queued.answer(Err(Unavailable::OutcomeUnknown)),
-                }
-            }
-        }
-        // openraft ends the stream early when it stops.
-        for queued in waiting {
-            queued.answer(Err(Unavailable::OutcomeUnknown));
-        }
-        held
-    }
-
-    /// Proposes `held` again whenever something may have changed, until each has an answer or is past its deadline.
-    async fn hold(mut self, mut held: Vec<Queued>) {
+    /// Submits `batch` until Raft appends it. Proposals that arrive meanwhile join its end. Returns `None` if
+    /// all of them have failed.
+    async fn append(&mut self, mut batch: Vec<Queued>) -> Option<(Vec<Queued>, Results)> {
         let mut acknowledged = None;
-        while !held.is_empty() {
-            let deadline = held
-                .iter()
-                .map(|queued| queued.deadline)
-                .min()
-                .unwrap_or_else(Instant::now);
+        while let Some(deadline) = batch.iter().map(|queued| queued.deadline).min() {
+            let failure = match submit(&self.raft, &batch).await {
+                Submitted::Appended(results) => return Some((batch, results)),
+                Submitted::Rejected(reason) => self.redirect(reason),
+                Submitted::Stopped => Some(Unavailable::Stopped),
+            };
+            if let Some(failure) = failure {
+                for queued in batch {
+                    queued.answer(Err(failure.clone()));
+                }
+                return None;
+            }
             let is_fresh = {
                 let leadership = self.leadership.borrow();
                 leadership.is_me && !leadership.serving
@@ -346,16 +279,80 @@ impl Waiting {
                 () = sleep_until(deadline) => {}
             }
             acknowledged = self.raft.data_metrics().borrow_watched().last_quorum_acked;
+            if !self.is_held() {
+                self.queue.add_to(&mut batch);
+            }
             let now = Instant::now();
-            let (expired, live): (Vec<_>, Vec<_>) = held
-                .into_iter()
-                .partition(|queued| queued.deadline <= now || queued.outcome.is_closed());
-            for queued in expired {
+            for queued in batch.extract_if(.., |queued| queued.deadline <= now || queued.outcome.is_closed())
+            {
                 queued.answer(Err(Unavailable::not_leader(&self.leadership.borrow())));
             }
-            let submitted = self.submit(&live).await;
-            held = self.answers(live, submitted).await;
         }
+        None
+    }
+
+    /// The error for a rejected batch if another replica leads. Otherwise the batch is held: no leader is
+    /// known, or this replica leads and waits for an acknowledgement.
+    fn redirect(&self, reason: ForwardReason) -> Option<Unavailable> {
+        let leadership = self.leadership.borrow();
+        let leader = leadership.leader.as_ref()?;
+        (leader.node != self.me && reason != ForwardReason::LeaseExpired)
+            .then(|| Unavailable::not_leader(&leadership))
+    }
+}
+
+/// What Raft did with a batch. It appends or rejects a batch as a whole.
+enum Submitted {
+    Appended(Results),
+    Rejected(ForwardReason),
+    /// Raft had stopped before it received the batch.
+    Stopped,
+}
+
+/// Hands `batch` to Raft and waits until Raft has appended or rejected it, but not for the commit.
+async fn submit(raft: &Raft, batch: &[Queued]) -> Submitted {
+    let entries: Vec<CommandBytes> = batch
+        .iter()
+        .map(|queued| CommandBytes(queued.entry.clone()))
+        .collect();
+    let Ok(results) = raft.client_write_many(entries).await else {
+        return Submitted::Stopped;
+    };
+    // openraft does not report an append. But it handles messages in order and rejects at once, so a rejection
+    // has arrived by the time the next message is handled. If it stops meanwhile, the results report that.
+    let (handled, was_handled) = oneshot::channel::<()>();
+    let _ = raft.external_request(move |_| drop(handled)).await;
+    let _ = was_handled.await;
+    let mut results = results.peekable();
+    // Tokio's cooperative budget must not hide a result that is there.
+    let rejection = match unconstrained(Pin::new(&mut results).peek()).now_or_never() {
+        Some(Some(Ok(Err(ClientWriteError::ForwardToLeader(forward))))) => Some(forward.reason),
+        _ => None,
+    };
+    match rejection {
+        Some(reason) => Submitted::Rejected(reason),
+        None => Submitted::Appended(Box::pin(results)),
+    }
+}
+
+/// Responds to the proposals of an appended batch as their results arrive.
+async fn respond(batch: Vec<Queued>, results: Results) {
+    let mut results = together(results);
+    let mut waiting = batch.into_iter();
+    while waiting.len() > 0
+        && let Some(ready) = results.next().await
+    {
+        for (result, queued) in ready.into_iter().zip(&mut waiting) {
+            queued.answer(match result {
+                Ok(Ok(response)) => Ok(response.response),
+                // Raft has stopped, or another leader has replaced the entry. That leader may have had it, too.
+                Ok(Err(_)) | Err(_) => Err(Unavailable::OutcomeUnknown),
+            });
+        }
+    }
+    // openraft ends the stream early when it stops.
+    for queued in waiting {
+        queued.answer(Err(Unavailable::OutcomeUnknown));
     }
 }
 
