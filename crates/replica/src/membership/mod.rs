@@ -4,7 +4,8 @@
 //! - A replica joins as a learner under a node id that no replica ever had before, and votes only once it has caught up. A
 //!   directory that was wiped is a new replica: it never acts under the id that the old one had.
 //! - One change at a time, and each change of voters is one joint change: at every moment of it, whatever was committed is
-//!   on a majority of whoever can elect. A change that a leader did not finish is finished by the next one.
+//!   on a majority of whoever can elect. A change that a leader did not finish is finished by the next one. Where no reachable voter
+//!   stays, one learner is promoted in a change of its own, so that it can take over from the leader.
 //! - A change that could leave the cluster without a majority is refused before anything is written, with the reason.
 //!
 //! What may be done is decided in [`plan`] and [`relocation`]; [`task`] does it, on the leader; [`removed`] tells a replica that it

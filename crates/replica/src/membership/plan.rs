@@ -115,8 +115,8 @@ pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
 pub(crate) enum Step {
     /// Everything is as wished.
     Nothing,
-    /// This replica is to leave: another must lead first.
-    HandOver,
+    /// This replica is to leave: `to`, which stays, must lead first. If it is a learner, it is promoted before.
+    HandOver { to: NodeId },
     /// One joint change to these voters, and then these learners are forgotten.
     Change {
         voters: BTreeSet<NodeId>,
@@ -169,7 +169,10 @@ pub(crate) fn change(view: &View, wish: &MemberChange) -> Result<Step, MemberErr
     view.majority_of(PRESENT, &view.voters)?;
     view.majority_of(FUTURE, &voters)?;
     if wish.remove.contains(&view.me) {
-        return Ok(Step::HandOver);
+        // A voter that leaves as well would only hand over again.
+        let staying = voters.iter().copied().filter(|node| view.is_reachable(*node));
+        let best = staying.max_by_key(|node| (view.voters.contains(node), view.matched.get(node).copied()));
+        return best.map(|to| Step::HandOver { to }).ok_or(MemberError::LastVoter);
     }
     Ok(Step::Change { voters, forget })
 }

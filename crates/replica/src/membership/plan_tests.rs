@@ -85,7 +85,7 @@ fn outcome(result: Result<Step, MemberError>) -> String {
     };
     match result {
         Ok(Step::Nothing) => "nothing".to_owned(),
-        Ok(Step::HandOver) => "hand over".to_owned(),
+        Ok(Step::HandOver { to }) => format!("hand over to {to}"),
         Ok(Step::Change { voters, forget }) => format!("{} | {}", list(&voters), list(&forget)),
         Err(error) => format!("no: {error}"),
     }
@@ -161,7 +161,37 @@ fn changes_and_refusals() {
             "the leader leaves",
             five(),
             wish(&[], &[1, 5], false),
-            "hand over",
+            "hand over to 4",
+        ),
+        (
+            "the most advanced voter takes over",
+            lagging(five(), 4, 4_999),
+            wish(&[], &[1, 5], false),
+            "hand over to 3",
+        ),
+        (
+            "a reachable voter takes over",
+            cut(five(), &[4]),
+            wish(&[], &[1, 5], false),
+            "hand over to 3",
+        ),
+        (
+            "a voter takes over rather than a learner",
+            three(),
+            wish(&[4], &[1], false),
+            "hand over to 3",
+        ),
+        (
+            "the only voter is replaced",
+            view(&[1], &[4]),
+            wish(&[4], &[1], false),
+            "hand over to 4",
+        ),
+        (
+            "all voters are replaced",
+            view(&[1, 2, 3], &[4]),
+            wish(&[4], &[1, 2, 3], false),
+            "hand over to 4",
         ),
         (
             "the last voter",

@@ -158,7 +158,14 @@ impl MembersTask {
         let view = self.view()?;
         match plan::change(&view, wish)? {
             Step::Nothing => Ok(()),
-            Step::HandOver => Err(self.hand_over().await),
+            Step::HandOver { to } => {
+                if !view.voters.contains(&to) {
+                    tracing::info!(member = %names(&view, &BTreeSet::from([to])), "promoting the next leader");
+                    self.write(ChangeMembers::AddVoterIds(BTreeSet::from([to])))
+                        .await?;
+                }
+                Err(self.hand_over(Some(to)).await)
+            }
             Step::Change { voters, forget } => {
                 tracing::info!(from = %names(&view, &view.voters), to = %names(&view, &voters), "changing the voters");
                 if voters != view.voters {
@@ -181,7 +188,7 @@ impl MembersTask {
         };
         let answering = relocation::answering(&view, &member, &self.network).await;
         if relocation::step(&view, member.node, &answering)? == relocation::Step::HandOver {
-            return Err(self.hand_over().await);
+            return Err(self.hand_over(None).await);
         }
         let nodes = BTreeMap::from([(member.node, member.clone())]);
         self.write(ChangeMembers::SetNodes(nodes)).await?;
@@ -190,9 +197,9 @@ impl MembersTask {
     }
 
     /// Lets another lead, and gives what the caller is told: whoever leads then is asked next.
-    async fn hand_over(&self) -> MemberError {
+    async fn hand_over(&self, to: Option<NodeId>) -> MemberError {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
-        match self.transfers.hand_over(None, deadline).await {
+        match self.transfers.hand_over(to, deadline).await {
             Ok(_) => MemberError::NotLeader,
             Err(error) => {
                 tracing::warn!(%error, "could not transfer leadership, which must happen before this leader is removed or \

@@ -133,6 +133,29 @@ async fn a_leader_that_is_to_leave_hands_over_first_and_answers_all_the_same() {
 }
 
 #[tokio::test]
+async fn all_voters_are_replaced_in_one_request() {
+    for size in [1, 3] {
+        let mut group = Group::started(size).await;
+        let old: Vec<NodeId> = (0..size).map(|index| node(&group, index)).collect();
+        let index = group.join().await;
+        let new = joined(&group, index).await;
+        // A learner that has applied its own admission knows all members.
+        group.replica(index).read_anywhere(soon()).await.unwrap();
+        linked(&group).await;
+
+        let members = promoted(&group, index, &change(&[new], &old, false)).await;
+        assert_eq!(members.len(), 1, "{size} voters");
+        assert_eq!(ids(&members, true), BTreeSet::from([new]), "{size} voters");
+
+        for gone in 0..size {
+            group.crash(gone);
+        }
+        let write = Command::AllocId(AllocId { count: 1 });
+        group.propose(index, write).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn without_a_majority_a_change_waits_and_then_says_why() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
