@@ -204,7 +204,7 @@ pub(crate) fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
 
-/// This replica has known of no leader for too long.
+/// This replica cannot reach a leader.
 pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }

@@ -72,6 +72,7 @@ mod election;
 mod error;
 mod group;
 mod kv;
+mod leader;
 mod lease;
 pub mod limits;
 mod lock;

@@ -69,6 +69,9 @@ pub trait Node: Clone + Send + Sync + 'static {
     /// Who leads, now and from now on.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
+    /// Whether this replica has been unable to reach a working leader for longer than a failover takes.
+    fn leader_lost(&self) -> watch::Receiver<bool>;
+
     /// What this replica puts into the head of its answers.
     fn stamp(&self) -> Stamp;
 }
@@ -159,6 +162,10 @@ impl Node for Replica {
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
         Replica::leadership(self)
+    }
+
+    fn leader_lost(&self) -> watch::Receiver<bool> {
+        Replica::leader_lost(self)
     }
 
     fn stamp(&self) -> Stamp {

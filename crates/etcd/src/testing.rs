@@ -114,6 +114,7 @@ pub(crate) struct Memory {
     inner: Arc<Mutex<Inner>>,
     revision: watch::Sender<Revision>,
     leadership: watch::Sender<Leadership>,
+    leader_lost: watch::Sender<bool>,
 }
 
 struct Inner {
@@ -154,6 +155,7 @@ impl Memory {
             inner: Arc::new(Mutex::new(inner)),
             revision: watch::Sender::default(),
             leadership: watch::Sender::default(),
+            leader_lost: watch::Sender::default(),
         };
         memory.leads(true);
         memory
@@ -171,6 +173,12 @@ impl Memory {
             is_me: leads,
             serving: leads,
         });
+    }
+
+    /// No leader has been reachable for longer than a failover takes.
+    pub(crate) fn loses_leader(&self) {
+        self.leads(false);
+        self.leader_lost.send_replace(true);
     }
 
     /// In the next term.
@@ -287,6 +295,9 @@ impl Node for Memory {
     }
 
     async fn renew_lease(&self, _: u64, lease: i64, _: Instant) -> Result<Option<KvLeaseTime>, Unavailable> {
+        // As a replica does, it holds the renewal until there is a leader.
+        let mut leadership = self.leadership.subscribe();
+        let _ = leadership.wait_for(|now| now.leader.is_some()).await;
         self.time(lease)
     }
 
@@ -329,6 +340,10 @@ impl Node for Memory {
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
+    }
+
+    fn leader_lost(&self) -> watch::Receiver<bool> {
+        self.leader_lost.subscribe()
     }
 
     fn stamp(&self) -> Stamp {

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::barrier::Barrier;
+use crate::contact::ContactTask;
 use crate::digests::{self, Digests};
 use crate::duties::kv_leases::KvLeaseClocks;
 use crate::duties::lease_keeper::LeaseKeeper;
@@ -30,6 +31,7 @@ use crate::ids::Ids;
 use crate::leadership::{Leadership, LeadershipTask};
 use crate::membership::task::{Members, MembersTask};
 use crate::peer::client::Peers;
+use crate::peer::exchange::Exchange;
 use crate::peer::service::reign_of;
 use crate::proposer::Proposer;
 use crate::published::Published;
@@ -231,6 +233,17 @@ impl Parts {
             isolated,
         };
         work.spawn(gray.run(stop()));
+        let contact = ContactTask {
+            contact: inner.contact.clone(),
+            interval: inner.timing.election_max / 2,
+            peers: Arc::clone(&peers),
+            store: Arc::clone(&inner.store),
+            observed: Arc::clone(&observed),
+            members: members.clone(),
+            leadership: leadership.clone(),
+            requests: Exchange::default(),
+        };
+        work.spawn(contact.run(stop()));
 
         let hub = WatchHub::new(published.clone());
         let duties = Duties {

@@ -19,6 +19,7 @@
 mod backup;
 mod barrier;
 mod config;
+mod contact;
 mod digests;
 mod distance;
 mod duties;

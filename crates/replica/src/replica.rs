@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Listeners, ReplicaConfig, Surroundings};
+use crate::contact::Contact;
 use crate::distance::farthest;
 use crate::duties::kv_leases::{Asked, KeeperNews, KvLeaseTime, LeaseQuestion};
 use crate::duties::sessions::Sessions;
@@ -66,6 +67,7 @@ pub(crate) struct Inner {
     pub(crate) faults: Faults,
     pub(crate) started: Instant,
     pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) contact: Contact,
     pub(crate) members: watch::Sender<Vec<Member>>,
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
     /// Readiness is off: the replica is about to stop.
@@ -112,14 +114,16 @@ impl Replica {
         let others = others.map(|listed| listed.liveness_address.as_str());
         // The median of the few flushes that there are at a start: one hiccup must not slow down all elections until the next one.
         let way = farthest(&*surroundings.network, others).await + store.stats().flush_p50;
+        let timing = config.profile.timing().stretched_for(way);
         let inner = Arc::new(Inner {
-            timing: config.profile.timing().stretched_for(way),
+            timing,
             formed: Arc::clone(&formed),
             board: Board::new(),
             metrics: Arc::new(Metrics::new()),
             faults: Faults::new(),
             started: Instant::now(),
             leadership: watch::Sender::default(),
+            contact: Contact::new(timing),
             members: watch::Sender::default(),
             last_change: watch::Sender::default(),
             stopping: watch::Sender::new(false),
@@ -386,6 +390,13 @@ impl Replica {
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
+    }
+
+    /// Subscribes to whether this replica has been unable to reach a working leader for longer than a
+    /// failover takes.
+    #[must_use]
+    pub fn leader_lost(&self) -> watch::Receiver<bool> {
+        self.inner.contact.lost()
     }
 
     /// Subscribes to the list of members. Subscribers are also notified when the set of voters changes.

@@ -5,6 +5,8 @@
 //! etcd's words, and the client opens another one. What is in flight is bounded: beyond it the stream is not read, so that the
 //! client's own flow control slows it down.
 //!
+//! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::leader`]), even if it is idle.
+//!
 //! Where the lease policy asks for it, the stream says which leases are kept on its connection ([`super::keepers`]).
 
 use std::pin::Pin;
@@ -23,7 +25,7 @@ use crate::auth::{Credentials, Guard};
 use crate::convert::lease as convert;
 use crate::limits::KEEPALIVES_IN_FLIGHT_MAX;
 use crate::node::Node;
-use crate::{deadline, error};
+use crate::{deadline, error, leader};
 
 /// The answers.
 pub(crate) type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
@@ -33,6 +35,8 @@ pub(super) struct Keeper<N> {
     pub(super) node: N,
     pub(super) guard: Guard,
     pub(super) shown: Credentials,
+    /// The client sent `hasleader`.
+    pub(super) requires_leader: bool,
 }
 
 /// Answers `requests` until they end, one of them fails, or `ending`.
@@ -48,6 +52,7 @@ where
 {
     let connection = keeping.as_ref().map_or(0, Keeping::connection);
     let heard = keeping.as_ref().map(Keeping::heard);
+    let leader_lost = keeper.requires_leader.then(|| keeper.node.leader_lost());
     let keeper = Arc::new(keeper);
     let renewals = requests.map(move |request| {
         if let Some(heard) = &heard {
@@ -60,15 +65,16 @@ where
         }
     });
     let answers = Box::pin(renewals.buffered(KEEPALIVES_IN_FLIGHT_MAX));
-    let state = Some((answers, ending, keeping));
+    let state = Some((answers, ending, leader_lost, keeping));
     Box::pin(stream::unfold(state, |state| async move {
-        let (mut answers, ending, mut keeping) = state?;
+        let (mut answers, ending, mut leader_lost, mut keeping) = state?;
         let answer = loop {
             let tick = keeping.as_ref().and_then(Keeping::next);
             tokio::select! {
                 biased;
                 answer = answers.next() => break answer?,
                 () = ending.cancelled() => break Err(Failed::Here(error::stopped())),
+                () = leader::lost(&mut leader_lost) => break Err(Failed::Here(error::no_leader())),
                 () = async { sleep_until(tick.unwrap_or_else(Instant::now)).await }, if tick.is_some() => {
                     if let Some(keeping) = &mut keeping {
                         keeping.tick();
@@ -86,7 +92,7 @@ where
             _ => {}
         }
         // An error is the last thing that a stream says.
-        let state = answer.is_ok().then_some((answers, ending, keeping));
+        let state = answer.is_ok().then_some((answers, ending, leader_lost, keeping));
         Some((answer.map_err(Status::from), state))
     }))
 }
@@ -113,17 +119,20 @@ impl<N: Node> Keeper<N> {
         connection: u64,
         request: LeaseKeepAliveRequest,
     ) -> Result<LeaseKeepAliveResponse, Status> {
-        let Self { node, guard, shown } = self;
+        let Self {
+            node, guard, shown, ..
+        } = self;
         let lease = request.id;
         let deadline = Instant::now() + deadline::PATIENCE_MAX;
         let need = KvNeed::WriteLease(lease);
         let required = guard.require(node, shown, &need, deadline);
         required.await.map_err(error::denied)?;
+        // Before the renewal, as in etcd: the revision must not be later than a revoke that follows it.
+        let revision = node.read_stale().map(|image| image.kv_revision());
+        let revision = revision.map_err(|unavailable| error::unavailable(&unavailable))?;
+        let header = node.stamp().header(revision);
         let time = node.renew_lease(connection, lease, deadline).await;
         let time = time.map_err(|unavailable| error::unavailable(&unavailable))?;
-        let image = node.read_stale();
-        let image = image.map_err(|unavailable| error::unavailable(&unavailable))?;
-        let header = node.stamp().header(image.kv_revision());
         Ok(convert::kept(header, lease, time))
     }
 }

@@ -74,6 +74,7 @@ impl Here {
             node: self.node.clone(),
             guard: Guard::new(),
             shown: Credentials::default(),
+            requires_leader: true,
         };
         let mut answers = keep_alive::answers(keeper, requests, self.ending.clone(), keeping);
         tokio::spawn(async move { while answers.next().await.is_some() {} })
@@ -245,6 +246,20 @@ async fn a_new_leader_is_told_who_keeps_what_and_of_breaks_that_are_not_decided(
     sleep(ms(10)).await;
     let told = here.told();
     assert_eq!(told[3..], [KeeperNewsKind::Kept(8)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_ends_for_a_lost_leader_is_not_a_broken_connection() {
+    let here = Here::with_leases(&[7]).await;
+    let served = ServedConnection::new(None);
+    let stream = here.keeps(&served, &[7]);
+    sleep(ms(2_000)).await;
+    here.node.loses_leader();
+    stream.await.expect("the stream ends");
+    // The client closes the connection as it moves to another replica.
+    served.ended(Ended::Broken);
+    sleep(ms(2_000)).await;
+    assert_eq!(here.told(), []);
 }
 
 #[tokio::test(start_paused = true)]

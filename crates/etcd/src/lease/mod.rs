@@ -28,7 +28,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::auth::{Credentials, Guard};
 use crate::convert::lease as convert;
 use crate::node::Node;
-use crate::{deadline, error};
+use crate::{deadline, error, leader};
 use keep_alive::{KeepAlives, Keeper};
 use keepers::Keepers;
 pub(crate) use policy::LeasePolicy;
@@ -111,6 +111,7 @@ impl<N: Node> lease_server::Lease for Lease<N> {
             node: self.node.clone(),
             guard: self.guard.clone(),
             shown: Credentials::of(request.metadata()),
+            requires_leader: leader::is_required(request.metadata()),
         };
         // Whoever is not on a connection of the server's has none that could break.
         let connection = request.extensions().get::<Connection>().cloned();

@@ -1,6 +1,6 @@
 //! The service on a machine in memory, in which no lease runs out.
 
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::lease_server::Lease as _;
 use quorate_replica::Unavailable;
@@ -25,6 +25,7 @@ fn keeper(lease: &Lease<Memory>) -> Keeper<Memory> {
         node: lease.node.clone(),
         guard: Guard::new(),
         shown: Credentials::default(),
+        requires_leader: false,
     }
 }
 
@@ -161,6 +162,54 @@ async fn a_stream_ends_with_its_first_error_and_when_the_server_stops() {
     let answers: Vec<_> = answers.collect().await;
     let status = answers[0].as_ref().expect_err("stopped");
     assert_eq!(status.message(), "etcdserver: server stopped");
+}
+
+#[tokio::test]
+async fn streams_that_require_a_leader_end_when_it_is_lost() {
+    let lease = service();
+    grant(&lease, 7).await.expect("a grant");
+    let open = |requires_leader, ids: &[i64]| {
+        let keeper = Keeper {
+            requires_leader,
+            ..keeper(&lease)
+        };
+        let requests = asked(ids).chain(stream::pending());
+        keep_alive::answers(keeper, requests, lease.ending.clone(), None)
+    };
+    lease.node.leads(false);
+    let (mut idle, mut waiting, mut other) = (open(true, &[]), open(true, &[7]), open(false, &[7]));
+    for responses in [&mut idle, &mut waiting, &mut other] {
+        assert!(
+            responses.next().now_or_never().is_none(),
+            "an election ends no stream"
+        );
+    }
+
+    lease.node.loses_leader();
+    for mut responses in [idle, waiting, open(true, &[7])] {
+        let status = responses.next().await.expect("a status").expect_err("no leader");
+        assert_eq!(
+            (status.code(), status.message()),
+            (Code::Unavailable, "etcdserver: no leader")
+        );
+        assert!(responses.next().await.is_none());
+    }
+    assert!(other.next().now_or_never().is_none());
+    lease.node.leads(true);
+    assert_eq!(other.next().await.expect("a response").expect("renewed").ttl, 60);
+}
+
+#[tokio::test]
+async fn a_keepalive_response_has_the_revision_from_before_the_renewal() {
+    let lease = service();
+    grant(&lease, 7).await.expect("a grant");
+    lease.node.leads(false);
+    let mut responses = keep_alive::answers(keeper(&lease), asked(&[7]), lease.ending.clone(), None);
+    assert!(responses.next().now_or_never().is_none());
+    lease.node.put(&[("a", "1")]);
+    lease.node.leads(true);
+    let response = responses.next().await.expect("a response").expect("renewed");
+    assert_eq!(response.header.map(|header| header.revision), Some(1));
 }
 
 #[tokio::test]

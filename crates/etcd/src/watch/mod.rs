@@ -7,8 +7,8 @@
 //!
 //! Where things are: `hub` hands each change to the streams that are interested, found by `index` (`keys`, `ranges`), through
 //! their `inbox`; `stream` is one client's stream, `watches` what is on it, `catch_up` reads the history, `outgoing`
-//! makes responses (`events`, `fragments`), `progress` says how far it is, `leader` ends streams that want a leader;
-//! `notices` tells other services that something has changed.
+//! makes responses (`events`, `fragments`), `progress` says how far it is; `notices` tells other services that something
+//! has changed.
 //! Left out on purpose: queues for single watches. The history is the queue.
 
 mod catch_up;
@@ -18,7 +18,6 @@ mod hub;
 mod inbox;
 mod index;
 mod keys;
-mod leader;
 mod notices;
 mod outgoing;
 mod progress;
@@ -35,7 +34,6 @@ use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::watch_server;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use quorate_replica::machine::Image;
-use tokio::sync::watch::Sender;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -44,9 +42,9 @@ pub(crate) use hub::Full;
 pub(crate) use notices::Notices;
 
 use crate::auth::{Credentials, Guard};
-use crate::error;
 use crate::limits::WATCH_PROGRESS_EVERY;
 use crate::node::Node;
+use crate::{error, leader};
 use hub::{Hub, Limits};
 use stream::{Surroundings, WatchStream};
 
@@ -55,8 +53,6 @@ pub(crate) struct Watch<N> {
     node: N,
     guard: Guard,
     hub: Arc<Hub>,
-    /// The member has been without a leader for too long.
-    leader_is_gone: Sender<bool>,
     ending: CancellationToken,
     progress_every: Duration,
 }
@@ -68,7 +64,6 @@ impl<N: Node> Watch<N> {
             node,
             guard,
             hub: Hub::new(Limits::default()),
-            leader_is_gone: Sender::new(false),
             ending,
             progress_every: WATCH_PROGRESS_EVERY,
         }
@@ -77,16 +72,9 @@ impl<N: Node> Watch<N> {
     /// What must run for as long as there are streams; it ends with them.
     pub(crate) fn work(&self) -> impl Future<Output = ()> + Send + use<N> {
         let (node, hub, ending) = (self.node.clone(), Arc::clone(&self.hub), self.ending.clone());
-        let leader_is_gone = self.leader_is_gone.clone();
         async move {
-            let work = async {
-                tokio::join!(
-                    hub.distribute(node.clone()),
-                    leader::follow(node.clone(), &leader_is_gone)
-                );
-            };
             tokio::select! {
-                () = work => {}
+                () = hub.distribute(node) => {}
                 () = ending.cancelled() => {}
             }
         }
@@ -137,7 +125,7 @@ impl<N: Node> Watch<N> {
             feed: self.hub.open().map_err(error::full)?,
             // Of its own, so that ten thousand streams do not queue at one lock.
             ending: self.ending.child_token(),
-            leader_is_gone: wants_leader.then(|| self.leader_is_gone.subscribe()),
+            leader_lost: wants_leader.then(|| self.node.leader_lost()),
             progress_every: self.progress_every,
         };
         Ok(WatchStream::new(around, requests))

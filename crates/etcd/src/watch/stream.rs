@@ -34,6 +34,7 @@ use crate::auth::{Credentials, Guard};
 use crate::convert::signed;
 use crate::deadline::PATIENCE_MAX;
 use crate::error::{self, NoWatch};
+use crate::leader;
 use crate::limits::WATCHES_PER_STREAM_MAX;
 use crate::node::Node;
 
@@ -50,7 +51,7 @@ pub(super) struct Surroundings<N> {
     /// The server stops.
     pub(super) ending: CancellationToken,
     /// The client wants a member with a leader, and this says when there is none.
-    pub(super) leader_is_gone: Option<watch::Receiver<bool>>,
+    pub(super) leader_lost: Option<watch::Receiver<bool>>,
     /// Watches that want it are told how far they are this often.
     pub(super) progress_every: Duration,
 }
@@ -166,7 +167,7 @@ where
         let Surroundings {
             feed,
             ending,
-            leader_is_gone,
+            leader_lost,
             ..
         } = &mut self.around;
         let awaited = self
@@ -179,7 +180,7 @@ where
             () = ready(()), if self.watches.are_behind() => Happened::Turn,
             _ = self.ticks.tick() => Happened::Tick,
             () = reached(feed, awaited) => Happened::Distributed,
-            () = gone(leader_is_gone) => Happened::LeaderGone,
+            () = leader::lost(leader_lost) => Happened::LeaderGone,
             () = ending.cancelled() => Happened::Ending,
         }
     }
@@ -379,14 +380,4 @@ async fn reached(feed: &Feed, awaited: Option<Revision>) {
         // The hub is gone with its server, which ends this stream.
         pending::<()>().await;
     }
-}
-
-/// Waits until the leader is gone for too long.
-async fn gone(leader_is_gone: &mut Option<watch::Receiver<bool>>) {
-    if let Some(is_gone) = leader_is_gone
-        && is_gone.wait_for(|is_gone| *is_gone).await.is_ok()
-    {
-        return;
-    }
-    pending().await
 }

@@ -490,11 +490,9 @@ async fn who_wants_a_leader_is_sent_away_when_there_is_none_for_long() {
     let mut other = served.client();
     wants.create(on("a", "")).await;
     other.create(on("a", "")).await;
-    served.node.leads(false);
-    let begin = tokio::time::Instant::now();
+    served.node.loses_leader();
     let no_leader = (Code::Unavailable, "etcdserver: no leader".to_owned());
     assert_eq!(wants.end().await, no_leader);
-    assert!(begin.elapsed() >= leader::LEADERLESS_MAX);
     // One that comes now goes at once; the others hear of what happens here.
     let mut late = served.client_that(true).expect("a stream");
     assert_eq!(late.end().await, no_leader);

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod behind;
+mod contact;
 mod deposed;
 mod direct;
 mod forward;

@@ -1,0 +1,48 @@
+//! The `hasleader` header, with which a client asks for a member that has a leader.
+//!
+//! A watch or keepalive stream with this header ends once the replica has lost the leader ([`Node::leader_lost`]), so
+//! that the client tries another member. A failover ends no stream.
+//!
+//! [`Node::leader_lost`]: crate::Node::leader_lost
+
+use std::future::pending;
+
+use tokio::sync::watch;
+use tonic::metadata::MetadataMap;
+
+/// Whether the client wants a member that has a leader.
+pub(crate) fn is_required(metadata: &MetadataMap) -> bool {
+    metadata.get("hasleader").is_some_and(|value| value == "true")
+}
+
+/// Waits until the leader is lost. Never returns for `None`, a stream that does not require a leader.
+pub(crate) async fn lost(leader_lost: &mut Option<watch::Receiver<bool>>) {
+    if let Some(is_lost) = leader_lost
+        && is_lost.wait_for(|is_lost| *is_lost).await.is_ok()
+    {
+        return;
+    }
+    pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_true_means_that_a_leader_is_wanted() {
+        let cases = [
+            (None, false),
+            (Some("true"), true),
+            (Some("false"), false),
+            (Some(""), false),
+        ];
+        for (value, want) in cases {
+            let mut metadata = MetadataMap::new();
+            if let Some(value) = value {
+                metadata.insert("hasleader", value.parse().unwrap());
+            }
+            assert_eq!(is_required(&metadata), want, "{value:?}");
+        }
+    }
+}

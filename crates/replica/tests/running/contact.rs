@@ -1,0 +1,64 @@
+//! A replica notices when it cannot reach a working leader, and does not mistake a failover for that.
+
+use std::time::Duration;
+
+use quorate_replica::{Profile, Replica};
+use tokio::time::sleep;
+
+use crate::harness::until;
+use crate::held_network::{Flow, HeldNetwork};
+use crate::paused;
+
+/// The replicas that have lost the leader.
+fn lost(replicas: &[Replica]) -> Vec<usize> {
+    let is_lost = |index: &usize| *replicas[*index].leader_lost().borrow();
+    (0..replicas.len()).filter(is_lost).collect()
+}
+
+#[test]
+fn a_replica_without_a_working_leader_notices() {
+    // Replica 0 leads. Replicas, the held flows, seconds to notice, and the replicas that notice.
+    let cases: [(&str, usize, fn(Flow) -> bool, u64, &[usize]); 4] = [
+        ("cut off", 3, |flow| flow.caller == 2 || flow.callee == 2, 4, &[2]),
+        ("cannot dial", 3, |flow| flow.caller == 2, 4, &[2]),
+        ("cannot be dialled", 3, |flow| flow.callee == 2, 7, &[2]),
+        (
+            "in a minority with the leader",
+            5,
+            |flow| (flow.caller < 2) != (flow.callee < 2),
+            5,
+            &[0, 1],
+        ),
+    ];
+    for (name, size, is_held, seconds, want) in cases {
+        paused::run(async {
+            let network = HeldNetwork::new();
+            let replicas = paused::cluster(&network, &vec![Profile::Zone; size]).await;
+            assert!(lost(&replicas).is_empty(), "{name}");
+            network.hold(is_held);
+            sleep(Duration::from_secs(seconds)).await;
+            assert_eq!(lost(&replicas), want, "{name}");
+            network.hold(|_| false);
+            until(name, || lost(&replicas).is_empty().then_some(())).await;
+        });
+    }
+}
+
+#[test]
+fn a_failover_by_timeout_is_not_a_lost_leader() {
+    for profile in Profile::ALL {
+        paused::run(async {
+            let network = HeldNetwork::new();
+            let replicas = paused::cluster(&network, &[profile; 3]).await;
+            let followers = [replicas[1].leader_lost(), replicas[2].leader_lost()];
+            network.hold(|flow| flow.caller == 0 || flow.callee == 0);
+            until("the old leader notices", || {
+                (lost(&replicas) == [0]).then_some(())
+            })
+            .await;
+            for follower in followers {
+                assert!(!follower.has_changed().unwrap(), "{profile}");
+            }
+        });
+    }
+}
