@@ -13,6 +13,7 @@ mod hostile_etcd;
 mod leases;
 mod locks;
 mod members;
+mod open_files;
 mod planned;
 mod quota;
 mod search;

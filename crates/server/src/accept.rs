@@ -8,12 +8,35 @@ use std::time::Duration;
 
 use quorate_host::{Listener, Stream};
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::limits::{CLIENT_CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, RESERVED_FILES};
+
 /// After a failed accept.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Between two warnings that a port has too many connections.
+const WARN_EVERY: Duration = Duration::from_secs(10);
+
+/// How many connections each port accepts.
+pub(crate) struct ConnectionLimits {
+    pub(crate) clients: usize,
+    pub(crate) http: usize,
+}
+
+impl ConnectionLimits {
+    /// The limits for a process that may open this many files. A replica stops if it cannot open a log file, so
+    /// connections must never take them all.
+    pub(crate) fn within(open_files: usize) -> Self {
+        let available = open_files - RESERVED_FILES.min(open_files / 2);
+        let http = HTTP_CONNECTIONS_MAX.min(available / 4);
+        Self {
+            clients: CLIENT_CONNECTIONS_MAX.min(available - http),
+            http,
+        }
+    }
+}
 
 /// Accepts until `stop`, then closes the listener. Each connection runs `serve` as a task of `tasks`.
 pub(crate) async fn accept<F>(
@@ -26,6 +49,7 @@ pub(crate) async fn accept<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     let seats = Arc::new(Semaphore::new(connections_max));
+    let mut warned: Option<Instant> = None;
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -40,7 +64,15 @@ pub(crate) async fn accept<F>(
             }
         };
         let Ok(seat) = Arc::clone(&seats).try_acquire_owned() else {
-            tracing::debug!(connections_max, "too many connections; closed a new one");
+            if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                warned = Some(Instant::now());
+                let address = listener.local_address().unwrap_or_default();
+                tracing::warn!(
+                    address,
+                    connections_max,
+                    "too many connections; closing new ones. A low open file limit (ulimit -n) lowers this limit"
+                );
+            }
             continue;
         };
         let served = serve(stream);
@@ -58,6 +90,21 @@ mod tests {
     use tokio::sync::Notify;
 
     use super::*;
+
+    #[test]
+    fn connections_leave_files_for_the_replica() {
+        for (open_files, want) in [
+            (0, (0, 0)),
+            (512, (192, 64)),
+            (1_024, (384, 128)),
+            (4_096, (2_816, 256)),
+            (17_664, (16_384, 256)),
+            (usize::MAX, (16_384, 256)),
+        ] {
+            let limits = ConnectionLimits::within(open_files);
+            assert_eq!((limits.clients, limits.http), want, "{open_files} files");
+        }
+    }
 
     #[tokio::test]
     async fn a_connection_beyond_the_bound_is_closed_and_its_seat_comes_free_again() {

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-/// Connections of clients; more are closed at once.
+/// Connections of clients; more are closed at once. A low limit on open files allows fewer.
 pub const CLIENT_CONNECTIONS_MAX: usize = 16_384;
+/// File descriptors that connections must leave for the log, snapshots and peers, or half of the limit if that is
+/// less. The log keeps one file open for every 8 MiB.
+pub const RESERVED_FILES: usize = 1_024;
 /// Calls and streams at once on one connection; a further one waits in the client.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 4_096;
 /// Bytes of requests that one stream may have under way before it waits.
@@ -22,7 +25,7 @@ pub const PING_LATER: Duration = Duration::from_millis(2);
 /// up to here.
 pub const PING_EVERY_MAX: Duration = Duration::from_secs(20);
 
-/// Connections to the HTTP port; more are closed at once.
+/// Connections to the HTTP port; more are closed at once. A low limit on open files allows fewer.
 pub const HTTP_CONNECTIONS_MAX: usize = 256;
 /// A client of the HTTP port has this long to send the head of a request, and may be idle for as long.
 pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(10);

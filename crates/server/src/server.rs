@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use quorate_host::{Listener, ServedConnection, Stream};
+use quorate_host::{Listener, ServedConnection, Stream, open_files_max};
 use quorate_replica::{Leadership, Replica};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -21,13 +21,13 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 use tower::ServiceExt;
 
-use crate::accept::accept;
+use crate::accept::{ConnectionLimits, accept};
 use crate::ended::{Seen, judge};
 use crate::http;
 use crate::leader::Led;
 use crate::limits::{
-    CLIENT_CONNECTIONS_MAX, CONNECTION_WINDOW_BYTES, HTTP_CONNECTIONS_MAX, PING_EVERY, PING_EVERY_MAX,
-    PING_LATER, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
+    CONNECTION_WINDOW_BYTES, PING_EVERY, PING_EVERY_MAX, PING_LATER, STREAM_WINDOW_BYTES,
+    STREAMS_PER_CONNECTION_MAX,
 };
 use crate::preface;
 use crate::service::{Services, settle};
@@ -131,11 +131,12 @@ impl Server {
             draining: server.draining.clone(),
             cut: server.cut.clone(),
         };
+        let limits = ConnectionLimits::within(open_files_max());
         let serve = move |stream| connections.clone().serve(stream);
         let (clients, draining) = (server.clients.clone(), server.draining.clone());
         tasks.spawn(accept(
             listeners.clients,
-            CLIENT_CONNECTIONS_MAX,
+            limits.clients,
             clients,
             draining,
             serve,
@@ -146,7 +147,7 @@ impl Server {
             let (pages, cut) = (http::router(replica), server.cut.clone());
             let serve = move |stream| http::serve(stream, pages.clone(), cut.clone());
             let (tracker, cut) = (tasks.clone(), server.cut.clone());
-            tasks.spawn(accept(listener, HTTP_CONNECTIONS_MAX, tracker, cut, serve));
+            tasks.spawn(accept(listener, limits.http, tracker, cut, serve));
         }
         server
     }

@@ -1,0 +1,63 @@
+//! Idle clients cannot use up the file descriptors that a replica needs for its log.
+
+use std::process::Command;
+
+use quorate_api::etcdserverpb::PutRequest;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_local::{Plan, State};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tonic::transport::Endpoint;
+
+use crate::support::{PROGRAM, Running, place, until};
+
+const OPEN_FILES: usize = 256;
+/// The HTTP/2 preface and empty settings.
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
+/// Opens an HTTP/2 connection. Returns `None` if the replica closes it instead of responding.
+async fn connect(address: &str) -> Option<TcpStream> {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(GREETING).await.ok()?;
+    stream.read_u8().await.ok()?;
+    Some(stream)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_beyond_the_open_file_limit_are_refused_and_writes_go_on() {
+    let directory = place();
+    let (data, program) = (directory.path().to_owned(), directory.path().join("limited"));
+    // A child writes the script: if this process had it open while another test forks, it could not be run.
+    let written = Command::new("sh")
+        .args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#])
+        .arg(&program)
+        .arg(format!(
+            "#!/bin/sh\nulimit -n {OPEN_FILES} && exec '{PROGRAM}' \"$@\"\n"
+        ))
+        .status();
+    assert!(written.unwrap().success());
+    let cluster = Running::within(directory, 1, |_| Plan::new(program, data).replicas(1)).await;
+    let replica = cluster.leader().await;
+    let address = replica.client_address();
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
+    let mut keys = KvClient::new(endpoint.connect().await.unwrap());
+
+    let mut idle = Vec::new();
+    while let Some(stream) = connect(&address).await {
+        idle.push(stream);
+        assert!(idle.len() < OPEN_FILES, "no connection was refused");
+    }
+    // More than one log file holds, so the replica has to open another.
+    for _ in 0..10 {
+        let put = PutRequest {
+            key: "k".into(),
+            value: vec![b'v'; 1_000_000].into(),
+            ..PutRequest::default()
+        };
+        keys.put(put).await.unwrap();
+    }
+    assert!(matches!(replica.state(), State::Running));
+
+    drop(idle);
+    until(async || connect(&address).await.is_some()).await;
+}
