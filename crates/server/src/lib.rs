@@ -22,5 +22,6 @@ mod server;
 mod service;
 mod session;
 mod status;
+mod streams;
 
 pub use server::{Life, Listeners, Options, Server};

@@ -7,8 +7,8 @@ pub const CLIENT_CONNECTIONS_MAX: usize = 16_384;
 /// File descriptors that connections must leave for the log, snapshots and peers, or half of the limit if that is
 /// less. The log keeps one file open for every 8 MiB.
 pub const RESERVED_FILES: usize = 1_024;
-/// Calls and streams at once on one connection; a further one waits in the client.
-pub const STREAMS_PER_CONNECTION_MAX: u32 = 4_096;
+/// Calls and streams at once on one connection; a further one is rejected as overloaded.
+pub const STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// Bytes of requests that one stream may have under way before it waits.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes of requests that one connection may have under way before it waits.

@@ -7,10 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use quorate_host::{Listener, ServedConnection, Stream, open_files_max};
 use quorate_replica::{Leadership, Replica};
 use tokio::runtime::Handle;
@@ -19,7 +17,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
-use tower::ServiceExt;
 
 use crate::accept::{ConnectionLimits, accept};
 use crate::ended::{Seen, judge};
@@ -32,6 +29,7 @@ use crate::limits::{
 use crate::preface;
 use crate::service::{Services, settle};
 use crate::session::attachments::Attachments;
+use crate::streams::{Calls, Executor};
 
 /// How long [`Server::close`] waits for tasks that were told to end.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -127,6 +125,7 @@ impl Server {
         };
         let connections = Connections {
             routes: services.routes(beside(&life)),
+            streams_max: STREAMS_PER_CONNECTION_MAX,
             tasks: server.clients.clone(),
             draining: server.draining.clone(),
             cut: server.cut.clone(),
@@ -217,6 +216,7 @@ fn ping_every(tasks: usize) -> Duration {
 #[derive(Clone)]
 struct Connections {
     routes: Routes,
+    streams_max: u32,
     tasks: TaskTracker,
     draining: CancellationToken,
     cut: CancellationToken,
@@ -233,27 +233,31 @@ impl Connections {
             return;
         };
         let ping_every = ping_every(self.tasks.len());
-        let mut builder = http2::Builder::new(Owned(self.tasks.clone()));
+        let open = TaskTracker::new();
+        let mut builder = http2::Builder::new(Executor {
+            tasks: self.tasks.clone(),
+            open: open.clone(),
+        });
         builder
             .timer(TokioTimer::new())
             .auto_date_header(false)
-            .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
+            // Above our own limit, so that a call beyond that is rejected and does not wait in the client.
+            .max_concurrent_streams(2 * self.streams_max)
             // With the usual 20 a busy replica hangs up on a connection whose clients have turned to another leader, and on all the sessions
             // that it carries.
-            .max_pending_accept_reset_streams(STREAMS_PER_CONNECTION_MAX as usize)
+            .max_pending_accept_reset_streams(self.streams_max as usize)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .keep_alive_interval(ping_every)
             .keep_alive_timeout(ping_every);
-        let connection = served.connection();
-        let routes = self
-            .routes
-            .map_request(move |mut request: ::http::Request<Incoming>| {
-                request.extensions_mut().insert(connection.clone());
-                request
-            });
+        let calls = Calls {
+            routes: self.routes,
+            connection: served.connection(),
+            open,
+            streams_max: self.streams_max as usize,
+        };
         let (seen, sight) = Seen::new(greeted);
-        let connection = builder.serve_connection(TokioIo::new(seen), TowerToHyperService::new(routes));
+        let connection = builder.serve_connection(TokioIo::new(seen), calls);
         let mut connection = Box::pin(connection);
         let ended = tokio::select! {
             ended = &mut connection => Some(ended),
@@ -277,22 +281,53 @@ impl Connections {
     }
 }
 
-/// Runs the streams of a connection as tasks that the server joins.
-#[derive(Clone)]
-struct Owned(TaskTracker);
-
-impl<F> hyper::rt::Executor<F> for Owned
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    fn execute(&self, stream: F) {
-        self.0.spawn(stream);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use quorate_host::{Network, Tcp, channel_endpoint, connect_lazy};
+    use tonic::Code;
+    use tonic_health::pb::HealthCheckRequest;
+    use tonic_health::pb::health_client::HealthClient;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_call_beyond_the_stream_limit_is_rejected_until_a_stream_ends() {
+        const LONG: Duration = Duration::from_secs(30);
+        let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
+        let endpoint = channel_endpoint(&listener.local_address().unwrap(), LONG).unwrap();
+        let (_reporter, health) = tonic_health::server::health_reporter();
+        let tasks = TaskTracker::new();
+        let connections = Connections {
+            routes: Routes::new(health),
+            streams_max: 3,
+            tasks: tasks.clone(),
+            draining: CancellationToken::new(),
+            cut: CancellationToken::new(),
+        };
+        tokio::spawn(async move {
+            let stream = listener.accept().await.unwrap();
+            connections.serve(stream).await;
+        });
+        let mut client = HealthClient::new(connect_lazy(&endpoint, Arc::new(Tcp)));
+
+        let mut streams = Vec::new();
+        for _ in 0..3 {
+            streams.push(client.watch(HealthCheckRequest::default()).await.unwrap());
+        }
+        let response = timeout(LONG, client.check(HealthCheckRequest::default())).await;
+        let rejection = response.expect("it does not wait").unwrap_err();
+        assert_eq!(rejection.code(), Code::ResourceExhausted);
+        assert!(rejection.message().contains("too many streams"), "{rejection}");
+
+        streams.pop();
+        let ended = async {
+            while tasks.len() > 2 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(LONG, ended).await.expect("the stream ends");
+        client.check(HealthCheckRequest::default()).await.unwrap();
+    }
 
     #[test]
     fn a_crowd_is_asked_less_often() {
