@@ -2,8 +2,10 @@
 //!
 //! Raft's state does not show that: a follower that is cut off loses every pre-vote and keeps its last leader, and
 //! heartbeats also arrive from a leader that has no majority or that the follower cannot dial. So a follower
-//! regularly requests a read index, as a linearizable read does.
+//! regularly requests a read index, as a linearizable read does. The indexes also show whether it keeps up,
+//! whatever the size of the entries.
 
+use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use std::time::Duration;
 use quorate_store::Store;
 use quorate_types::{Index, Member, NodeId};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::failover::observed::Observed;
@@ -33,6 +35,8 @@ pub(crate) struct Contact {
     /// How long a successful check is valid.
     timeout: Duration,
     lost: watch::Sender<bool>,
+    /// The recent successful checks, oldest first: when each ended, and its read index.
+    checks: watch::Sender<VecDeque<(Instant, Index)>>,
 }
 
 impl Contact {
@@ -40,6 +44,7 @@ impl Contact {
         Self {
             timeout: TIMEOUT_MIN.max(timing.election_max * ELECTION_TIMEOUTS),
             lost: watch::Sender::new(false),
+            checks: watch::Sender::default(),
         }
     }
 
@@ -48,7 +53,25 @@ impl Contact {
         self.lost.subscribe()
     }
 
-    fn confirmed(&self) {
+    /// The index that this replica must have applied to be ready, or `None` if no check is valid. It is that of the
+    /// oldest valid check, so that a follower under load may trail the leader by up to the timeout.
+    pub(crate) fn required_index(&self) -> Option<Index> {
+        let checks = self.checks.borrow();
+        let oldest = checks.iter().find(|(at, _)| at.elapsed() < self.timeout);
+        oldest.map(|(_, index)| *index)
+    }
+
+    /// Waits for the next successful check.
+    pub(crate) async fn checked(&self) {
+        // The sender is in `self`, so the channel cannot close.
+        let _ = self.checks.subscribe().changed().await;
+    }
+
+    fn confirmed(&self, index: Index) {
+        self.checks.send_modify(|checks| {
+            checks.retain(|(at, _)| at.elapsed() < self.timeout);
+            checks.push_back((Instant::now(), index));
+        });
         self.lost.send_if_modified(std::mem::take);
     }
 }
@@ -79,25 +102,29 @@ impl ContactTask {
         let contact = self.contact.clone();
         loop {
             let mut success = pin!(self.next_success());
-            if timeout(contact.timeout, &mut success).await.is_err() {
-                contact.lost.send_replace(true);
-                success.await;
-            }
-            contact.confirmed();
+            let in_time = timeout(contact.timeout, &mut success).await;
+            let index = match in_time {
+                Ok(index) => index,
+                Err(_) => {
+                    contact.lost.send_replace(true);
+                    success.await
+                }
+            };
+            contact.confirmed(index);
         }
     }
 
-    /// Checks until a check succeeds.
-    async fn next_success(&mut self) {
+    /// Checks until a check succeeds, and returns its read index.
+    async fn next_success(&mut self) -> Index {
         loop {
             tokio::select! {
                 Ok(()) = self.leadership.changed() => {}
                 () = sleep(self.interval) => {}
             }
             let leadership = self.leadership.borrow_and_update().clone();
-            // A leader without a majority stops serving by itself.
+            // A leader without a majority stops serving by itself, and it has no entries to wait for.
             if leadership.serving {
-                return;
+                return Index::default();
             }
             // In a one-way partition the leader responds to requests but cannot send entries.
             let is_heard = self
@@ -107,9 +134,9 @@ impl ContactTask {
             if let Some(leader) = leadership.leader
                 && is_heard
                 && !leadership.is_me
-                && self.read_index(leader.node).await.is_some()
+                && let Some(index) = self.read_index(leader.node).await
             {
-                return;
+                return index;
             }
         }
     }

@@ -144,13 +144,18 @@ impl Published {
             .send_if_modified(|known| std::mem::replace(known, kv_revision) != kv_revision);
     }
 
+    /// Whether readers see the effect of the entry at `index`.
+    pub(crate) fn has_reached(&self, index: Index) -> bool {
+        self.applied.entries.load(Ordering::Acquire) > index.0
+    }
+
     /// Waits until readers see the effect of the entry at `index`. Cancel-safe.
     pub(crate) async fn reached(&self, index: Index) {
         let (reached, waits) = oneshot::channel();
         let _waiter = {
             let mut awaited = self.awaited();
             // Under the lock: what is published after this look is announced after we are in the list.
-            if self.applied.entries.load(Ordering::Acquire) > index.0 {
+            if self.has_reached(index) {
                 return;
             }
             awaited.next += 1;

@@ -491,6 +491,7 @@ impl Replica {
             tokio::select! {
                 _ = fault.changed() => {}
                 _ = leadership.changed() => {}
+                () = self.inner.contact.checked() => {}
                 // Catching up is not announced.
                 () = tokio::time::sleep(self.inner.timing.heartbeat) => {}
             }

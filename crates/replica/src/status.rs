@@ -54,7 +54,7 @@ impl Role {
 /// Whether a replica is ready to serve clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Readiness {
-    /// The replica has caught up, and knows the leader or is the leader.
+    /// The replica has caught up, and can reach a working leader or is the leader.
     Ready,
     /// The replica is not ready.
     NotReady {
@@ -245,6 +245,18 @@ impl Replica {
         let lag = lag(group);
         if lag > READY_LAG_MAX {
             return not_ready(format!("{lag} entries behind the leader"));
+        }
+        if leadership.is_me {
+            return Readiness::Ready;
+        }
+        let Some(required) = inner.contact.required_index() else {
+            return not_ready("the leader does not confirm reads".to_owned());
+        };
+        if !group.published.has_reached(required) {
+            return not_ready(format!(
+                "catching up with the leader: entry {} is not applied yet",
+                required.0
+            ));
         }
         Readiness::Ready
     }

@@ -65,6 +65,24 @@ async fn a_snapshot_of_several_chunks_goes_on_where_it_broke_off() {
 }
 
 #[tokio::test]
+async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
+    let mut group = Group::started(3).await;
+    let leader = group.leader().await;
+    let behind = (leader + 1) % 3;
+    group.crash(behind);
+    let replica = group.replica(leader);
+    let write = |number| replica.propose_anywhere(put(number), soon());
+    let written = join_all((0..1_000).map(write)).await;
+    let last = written.into_iter().map(|written| written.unwrap().1).max();
+    group.start(behind).await;
+
+    let replica = group.replica(behind);
+    let is_ready = || (replica.readiness() == Readiness::Ready).then(|| replica.status().applied);
+    let applied = until("it is ready", is_ready).await;
+    assert!(applied >= last, "ready at {applied:?} of {last:?}");
+}
+
+#[tokio::test]
 async fn a_follower_is_not_ready_before_it_has_about_caught_up() {
     // Three times as many as a ready replica may lack.
     const THOUSANDS: u64 = 15;

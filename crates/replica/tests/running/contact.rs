@@ -1,11 +1,13 @@
 //! A replica notices when it cannot reach a working leader, and does not mistake a failover for that.
+//! It is not ready then, nor while it is behind.
 
 use std::time::Duration;
 
-use quorate_replica::{Profile, Replica};
+use quorate_replica::machine::{AllocId, Command};
+use quorate_replica::{Profile, Readiness, Replica};
 use tokio::time::sleep;
 
-use crate::harness::until;
+use crate::harness::{soon, until};
 use crate::held_network::{Flow, HeldNetwork};
 use crate::paused;
 
@@ -13,6 +15,11 @@ use crate::paused;
 fn lost(replicas: &[Replica]) -> Vec<usize> {
     let is_lost = |index: &usize| *replicas[*index].leader_lost().borrow();
     (0..replicas.len()).filter(is_lost).collect()
+}
+
+fn not_ready(replicas: &[Replica]) -> Vec<usize> {
+    let is_not_ready = |index: &usize| replicas[*index].readiness() != Readiness::Ready;
+    (0..replicas.len()).filter(is_not_ready).collect()
 }
 
 #[test]
@@ -35,11 +42,14 @@ fn a_replica_without_a_working_leader_notices() {
             let network = HeldNetwork::new();
             let replicas = paused::cluster(&network, &vec![Profile::Zone; size]).await;
             assert!(lost(&replicas).is_empty(), "{name}");
+            assert!(not_ready(&replicas).is_empty(), "{name}");
             network.hold(is_held);
             sleep(Duration::from_secs(seconds)).await;
             assert_eq!(lost(&replicas), want, "{name}");
+            assert_eq!(not_ready(&replicas), want, "{name}");
             network.hold(|_| false);
             until(name, || lost(&replicas).is_empty().then_some(())).await;
+            until(name, || not_ready(&replicas).is_empty().then_some(())).await;
         });
     }
 }
@@ -61,4 +71,24 @@ fn a_failover_by_timeout_is_not_a_lost_leader() {
             }
         });
     }
+}
+
+#[test]
+fn replicas_stay_ready_under_writes_and_after_a_transfer() {
+    paused::run(async {
+        let network = HeldNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
+        for leader in [1, 2] {
+            let (_, node) = replicas[leader].identity().unwrap();
+            replicas[leader - 1].hand_over(Some(node), soon()).await.unwrap();
+            sleep(Duration::from_millis(10)).await;
+            // For longer than a check of the leader is valid.
+            for _ in 0..80 {
+                let write = Command::AllocId(AllocId { count: 1 });
+                replicas[leader].propose(&write, None, soon()).await.unwrap();
+                assert_eq!(not_ready(&replicas), Vec::<usize>::new());
+                sleep(Duration::from_millis(50)).await;
+            }
+        }
+    });
 }
