@@ -26,6 +26,7 @@ use crate::membership::removed::Removed;
 use crate::peer::caller::Caller;
 use crate::peer::client::{PeerNetwork, Peers};
 use crate::published::Published;
+use crate::raft::cut;
 use crate::raft::log::RaftLog;
 use crate::raft::state::StateMachine;
 use crate::raft::types::Raft;
@@ -122,6 +123,7 @@ impl Start {
             applied_reign,
             inner.faults.clone(),
         );
+        let log_parts = state.parts();
         let raft_fault = |why: String| Fault::Raft { why };
         let config = crate::raft::config::config(identity.cluster, inner.timing, inner.config.snapshot)
             .map_err(|error| raft_fault(error.to_string()))?;
@@ -137,6 +139,9 @@ impl Start {
         )
         .await
         .map_err(|fatal| raft_fault(fatal.to_string()))?;
+        inner
+            .work
+            .spawn(cut::run(raft.clone(), log_parts, inner.work.stop()));
 
         let timeline = Timeline::new(Arc::clone(&self.surroundings.clock));
         let parts = Parts {

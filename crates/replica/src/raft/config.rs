@@ -2,10 +2,17 @@
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 use quorate_types::ClusterId;
+use quorate_types::limits::PROPOSAL_BYTES_IN_FLIGHT_MAX;
 
 use crate::profile::Timing;
 
+/// The log is cut after this many bytes. As much as can be in flight, so that a follower that lacks one burst of writes
+/// needs no snapshot.
+pub(super) const PART_BYTES: usize = PROPOSAL_BYTES_IN_FLIGHT_MAX;
+
 /// How often to take snapshots, and how much of the log to keep for lagging followers.
+///
+/// Large entries are snapshotted and purged sooner: the log is also cut after every 64 MiB.
 ///
 /// Keep `keep` small: a new leader bisects all retained entries to find what each follower lacks (openraft
 /// issue 2073).

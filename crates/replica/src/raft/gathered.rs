@@ -1,6 +1,6 @@
 //! When the log has gathered enough for another snapshot.
 //!
-//! openraft asks after every so many entries ([`super::config`]). A snapshot holds the whole state, so for a large one that would
+//! One is requested by entries ([`super::config`]) or bytes ([`super::cut`]). A snapshot holds the whole state, so for a large one that would
 //! write far more than the log itself: 20,000 small writes on a state of 100 MB cost 100 MB each time. Here such a state waits until
 //! the log has as many bytes as its last snapshot, so that snapshots never write more than the log does; or until a restart would
 //! apply the log for longer than it reads the snapshot.

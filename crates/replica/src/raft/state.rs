@@ -18,6 +18,7 @@ use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
 use quorate_types::Index;
 use tokio::sync::watch;
 
+use super::config::PART_BYTES;
 use super::gathered::Gathered;
 use super::membership;
 use super::types::{self, Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -45,6 +46,9 @@ pub(crate) struct StateMachine {
     faults: Faults,
     /// What was applied since the last snapshot was begun.
     gathered: Gathered,
+    /// Bytes of the commands in the current part of the log; see [`super::cut`].
+    part_bytes: usize,
+    part_end: watch::Sender<Index>,
 }
 
 impl StateMachine {
@@ -65,7 +69,14 @@ impl StateMachine {
             applied_reign,
             faults,
             gathered: Gathered::default(),
+            part_bytes: 0,
+            part_end: watch::Sender::default(),
         }
+    }
+
+    /// Subscribes to the index of each entry that completes a part of the log.
+    pub(crate) fn parts(&self) -> watch::Receiver<Index> {
+        self.part_end.subscribe()
     }
 
     /// Raises a fault and words it for openraft, which then stops.
@@ -82,6 +93,11 @@ impl StateMachine {
         let outcome = match entry.payload {
             EntryPayload::Normal(command) => {
                 self.gathered.bytes += command.0.len() as u64;
+                self.part_bytes += command.0.len();
+                if self.part_bytes >= PART_BYTES {
+                    self.part_bytes = 0;
+                    self.part_end.send_replace(index);
+                }
                 let applied = self.published.machine().apply(index, &command.0);
                 let applied = applied.map_err(|cause| self.stop(fault(cause)))?;
                 quorate_types::sabotage!(ApplyTwice => if self.applied_reign.borrow().is_none() {

@@ -11,6 +11,7 @@ mod harness;
 mod held_network;
 mod ids;
 mod leases;
+mod log_size;
 mod members;
 mod order;
 mod paused;
