@@ -14,6 +14,7 @@ mod large_responses;
 mod leases;
 mod locks;
 mod members;
+mod open_files;
 mod planned;
 mod quota;
 mod search;

@@ -20,6 +20,7 @@ mod auth;
 mod backup;
 mod barrier;
 mod config;
+mod contact;
 mod digests;
 mod distance;
 mod duties;

@@ -23,6 +23,7 @@ mod server;
 mod service;
 mod session;
 mod status;
+mod streams;
 
 pub use auth::{Authorizer, Rejection};
 pub use server::{Life, Listeners, Options, Server};

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod behind;
+mod contact;
 mod deposed;
 mod direct;
 mod forward;
@@ -10,7 +11,10 @@ mod harness;
 mod held_network;
 mod ids;
 mod leases;
+mod log_size;
 mod members;
+mod order;
+mod paused;
 mod planning;
 mod relocation;
 mod timestamps;
