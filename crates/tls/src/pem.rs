@@ -93,7 +93,7 @@ impl Content {
     fn wrong_format(&self, text: &str, otherwise: &'static str) -> TlsError {
         let is_key = self.file == File::Key;
         self.not_pem(match self.bytes[..] {
-            _ if text.trim().is_empty() => "is empty",
+            _ if self.bytes.trim_ascii().is_empty() => "is empty",
             // A sequence that starts with the integer 3, the version of PKCS#12.
             [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..] => {
                 "is a PKCS#12 archive (convert it: openssl pkcs12 -in FILE -nodes -out NEW)"

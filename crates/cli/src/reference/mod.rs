@@ -14,6 +14,7 @@ fn check(name: &str, page: &str) {
         .join(name);
     let page = format!("<!-- Generated; do not edit. To update: {UPDATE} -->\n{page}");
     if std::env::var_os("QUORATE_UPDATE_DOCS").is_some_and(|value| value == "1") {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, &page).unwrap();
     }
     let stored = std::fs::read_to_string(&path).unwrap_or_default();

@@ -206,7 +206,7 @@ async fn a_leader_that_only_the_client_cannot_reach_is_reported_with_what_was_tr
         "{text}"
     );
     for part in [
-        "AllocId got no response within 10s",
+        "AllocID got no response within 10s",
         "q2:2379 was tried",
         "not the leader",
         "connection refused",

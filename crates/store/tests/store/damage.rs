@@ -160,7 +160,7 @@ async fn a_damaged_snapshot_is_refused_when_the_log_needs_it() {
         dir.path(),
         &[
             "the snapshot 1-1-9-",
-            "is gone, and the log does not hold all entries up to 1-1-9",
+            "is missing, and the log does not hold all entries up to 1-1-9",
         ],
     )
     .await;

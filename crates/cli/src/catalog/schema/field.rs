@@ -286,7 +286,7 @@ mod tests {
             ),
             (
                 "t:varchar,default=\"a\\n\"",
-                "\\n in the value of \"default\": only",
+                "invalid escape \\n in the value of \"default\": only",
             ),
             (
                 "t:varchar,default=\"a\"b",

@@ -90,7 +90,7 @@ fn what_cannot_be_done_is_told_and_ends_nothing() {
         ("kill", "kill needs a target"),
         ("kill z", "there is no replica \"z\"; the replicas are a"),
         ("start a", "replica a is already running"),
-        ("transfer", "leadership was not handed over"),
+        ("transfer", "the leadership transfer failed"),
         ("help", "kill|pause|resume|stop|start"),
     ];
     for (line, want) in cases {

@@ -133,7 +133,7 @@ fn saves(there: &There) -> Vec<Row> {
         "rows that are there" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch, collection_id: books,
             segments: written(1),
-        } => FailedPrecondition, "SEGMENT_BEHIND", "has all rows up to timestamp 0 already";
+        } => FailedPrecondition, "SEGMENT_BEHIND", "already has all rows up to timestamp 0";
     }
 }
 
