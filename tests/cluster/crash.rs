@@ -49,6 +49,7 @@ fn kill_9_of_a_follower_is_not_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn five_replicas_bear_the_death_of_the_leader_and_another() {
     let cluster = Running::start(5).await;
     let load = cluster.load("five").await;
@@ -101,6 +102,7 @@ async fn a_leader_that_hangs_is_replaced_and_wakes_up_harmless() {
 }
 
 #[test]
+#[ignore = "slow; `tests/full cluster` runs it"]
 fn a_follower_that_hangs_is_not_noticed() {
     calm(PAUSE_LAN, async |stable| {
         let cluster = Running::with(3, |plan| plan.profile("lan")).await;

@@ -75,6 +75,7 @@ async fn send(address: &str, bytes: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow; `tests/full cluster` runs it"]
 fn garbage_on_every_port_while_the_cluster_serves() {
     calm(PAUSE, async |stable| {
         let cluster = Running::start(3).await;

@@ -38,7 +38,7 @@ fn txn(ops: impl IntoIterator<Item = Op>) -> TxnRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_response_larger_than_a_snapshot_record_arrives_whole_and_stops_nobody() {
-    let cluster = Running::with(3, |plan| plan.argument("--snapshot-every=20")).await;
+    let cluster = Running::with(3, |plan| plan.argument("--snapshot-every=200")).await;
     let followers = cluster.followers().await;
     let (mut keys, mut others) = (keys_at(followers[0]), keys_at(followers[1]));
     for number in 0..KEYS {
@@ -74,7 +74,7 @@ async fn a_response_larger_than_a_snapshot_record_arrives_whole_and_stops_nobody
         assert_eq!(whole_rows.collect::<Vec<_>>(), want);
     }
 
-    // The follower that was asked sends nothing more, so its cached result is in the next snapshot.
+    // The follower that was asked sends nothing more, so its cached result is in the first snapshot.
     let client = cluster.client().unwrap().with_deadline(LONG);
     let status = async |process: &Process| client.cluster().status(process.node()).await.unwrap();
     let deleted_at = status(followers[0]).await.applied_index;

@@ -193,6 +193,7 @@ async fn kill_9_of_a_keeper_frees_its_keys_long_before_their_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn a_keeper_that_hangs_is_found_out_but_not_so_soon() {
     let cluster = cluster().await;
     let address = cluster.processes()[0].client_address();
@@ -211,6 +212,7 @@ async fn a_keeper_that_hangs_is_found_out_but_not_so_soon() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn who_renews_once_or_comes_back_in_time_keeps_its_lease() {
     let cluster = cluster().await;
     let at: Vec<_> = cluster.seeds();
@@ -234,6 +236,7 @@ async fn who_renews_once_or_comes_back_in_time_keeps_its_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn the_end_of_a_replica_orphans_nothing_in_order_or_not() {
     let cluster = cluster().await;
     for (round, is_orderly) in [true, false].into_iter().enumerate() {
@@ -257,6 +260,7 @@ async fn the_end_of_a_replica_orphans_nothing_in_order_or_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn a_burst_orphans_nothing() {
     let cluster = cluster().await;
     let at = cluster.seeds();
@@ -274,6 +278,7 @@ async fn a_burst_orphans_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn a_new_leader_within_the_grace_hears_of_orphans_and_of_those_who_came_back() {
     let cluster = cluster().await;
     let leader = cluster.leader().await;

@@ -78,6 +78,7 @@ async fn removed(process: &Process) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn from_three_to_five_and_back_by_others() {
     let mut cluster = Running::start(3).await;
     let load = cluster.load("grow").await;
@@ -133,6 +134,7 @@ async fn from_three_to_five_and_back_by_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn every_replica_gets_another_name_by_etcds_member_update() {
     let cluster = Running::start(3).await;
     let load = cluster.load("move").await;
@@ -238,6 +240,7 @@ async fn one_takes_the_place_of_another_and_a_quorum_is_never_risked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn a_cluster_that_lost_its_quorum_for_good_is_recovered_and_grows_again() {
     let cluster = Running::start(3).await;
     let load = cluster.load("before").await;

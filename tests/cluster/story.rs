@@ -72,6 +72,7 @@ async fn kill(replica: &Process) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
 async fn everybody_dies_in_turn_and_all_is_served_again() {
     let cluster = Running::start(3).await;
     let mut crew = Crew::new(&cluster);

@@ -1,4 +1,4 @@
-//! What deploy/migrating-from-etcd.md promises of etcd's own tools: mirrors in both directions, and backups.
+//! What docs/etcd-migration.md promises of etcd's own tools: mirrors in both directions, and backups.
 //!
 //! Left out on purpose: a mirror whose destination dies.
 

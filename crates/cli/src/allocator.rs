@@ -2,7 +2,7 @@
 //!
 //! Promises: the heap is asked of the kernel in pages of 2 MiB where it can have them. The reason is failover: the kernel
 //! frees a killed process's memory before it closes its sockets, so the death notice of a leader with 1 GB in pages of
-//! 4 KiB comes up to half a second late (ARCHITECTURE.md, "Memory"). Left out on purpose: reserved huge pages
+//! 4 KiB comes up to half a second late (docs/internals/failover.md). Left out on purpose: reserved huge pages
 //! (hugetlbfs), which need an administrator; transparent ones on request (`madvise`) are the default of most kernels.
 
 #[global_allocator]

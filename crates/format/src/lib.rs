@@ -1,7 +1,7 @@
 //! What Quorate writes down: the messages of `proto/quorate/format/v1`, openraft's small values, and the envelope around
 //! both.
 //!
-//! Promises: equal values have equal bytes; what a build wrote, every later build reads (`tests/pinned.rs` holds the
+//! Promises: equal values have equal bytes; what a build wrote, every later build reads (`tests/format/pinned` holds the
 //! bytes); bytes that are no such value are an error that says why, never a panic. Left out on purpose: meaning, which is
 //! `quorate-machine`'s, and files and checksums, which are `quorate-store`'s. The API never imports this crate, so that
 //! a request cannot become a log entry by accident.

@@ -10,7 +10,7 @@
 //!   changes of members by [`Replica::change_members_anywhere`].
 //! - [`Replica::watch`]: every accepted change, once, in order, resumable on any replica.
 //! - [`Replica::leadership`]: who leads. When a leader's process dies, another leads within milliseconds; see
-//!   [`failover`](self) in ARCHITECTURE.md for how, and for why that cannot cost data.
+//!   docs/safety.md for how, and for why that cannot cost data.
 //!
 //! Left out on purpose: the public gRPC interface (`quorate-server`), what commands mean (`quorate-machine`), and files
 //! (`quorate-store`). A replica is handed its sockets, its clock and its store, so that several run in one process and a

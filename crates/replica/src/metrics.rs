@@ -1,6 +1,6 @@
 //! What is counted, under documented names (`quorate_*`, Prometheus text format).
 //!
-//! Promises: names and labels are listed in ARCHITECTURE.md and change only with a changelog entry; counters are bumped
+//! Promises: names and labels are listed in docs/reference/metrics.md and change only with a changelog entry; counters are bumped
 //! at the edges (proposer, leadership), never in the machine. Gauges are read from the status when they are asked for.
 
 use std::fmt::Write as _;

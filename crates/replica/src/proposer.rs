@@ -41,7 +41,7 @@ use crate::unavailable::Unavailable;
 /// Proposals that go to Raft in one message, unless more were held. More concurrency than this does not make a flush cheaper.
 const BATCH_MAX: usize = 1_024;
 /// The log rests only until a batch has twice as many writes as it costs by itself. Waiting for all writers, of 64 or of 16, left the
-/// processors idle for a third to a half of the time (benches/etcd-speed.md).
+/// processors idle for a third to a half of the time.
 const ENOUGH: Enough = Enough {
     behind_others: BATCH_MAX,
     behind_none: 30,

@@ -15,7 +15,7 @@ use crate::unavailable::Unavailable;
 /// So many callers in one round are a crowd: each of them waits for the processor rather than for an answer.
 pub(crate) const CROWD: usize = 8;
 /// How long the next crowd gathers at most. With one millisecond, and no look at who has come, 1,000 clients read a fifth less, and 64
-/// renewed a fifth fewer leases (benches/etcd-speed.md).
+/// renewed a fifth fewer leases.
 pub(crate) const GATHER: Duration = Duration::from_millis(3);
 
 /// Where callers wait; cheap to clone.

@@ -2,7 +2,7 @@
 //! metrics and people.
 //!
 //! Promises: a request is checked before it is proposed; every error says whether anything was executed and who leads
-//! (see [`leader`](self) in ARCHITECTURE.md); a client that is slow, silent or hostile harms nobody but itself: what it can
+//! (see docs/clients.md); a client that is slow, silent or hostile harms nobody but itself: what it can
 //! hold is bounded ([`limits`]). Left out on purpose: what commands mean (`quorate-machine`), consensus
 //! (`quorate-replica`), TLS.
 //!

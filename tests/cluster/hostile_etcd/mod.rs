@@ -81,6 +81,7 @@ async fn at_the_leader<T>(
 }
 
 #[test]
+#[ignore = "slow; `tests/full cluster` runs it"]
 fn clients_that_hold_on_are_cut_off_or_cost_little() {
     calm(PAUSE, async |stable| {
         let cluster = Running::start(3).await;
@@ -143,6 +144,7 @@ fn clients_that_hold_on_are_cut_off_or_cost_little() {
 }
 
 #[test]
+#[ignore = "slow; `tests/full cluster` runs it"]
 fn watchers_that_never_read_cost_a_bounded_queue() {
     calm(PAUSE, async |stable| {
         const WATCHERS: usize = 100;
@@ -239,6 +241,7 @@ fn prost_of(message: &impl prost_reflect::prost::Message) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow; `tests/full cluster` runs it"]
 fn floods_of_keepalives_and_locks_starve_nobody() {
     calm(PAUSE, async |stable| {
         const STREAMS: i64 = 20;

@@ -2,7 +2,7 @@
 //!
 //! The kernel frees a killed process's memory before it closes its sockets, and it closes them in one go. So the more memory, the later do peers
 //! learn of the death; and the more clients, the more are woken and dial anew in the very moment in which the others elect a
-//! leader (figures in benches/results.md). What another process has as well is neither freed nor closed. So one does: it shares this one's
+//! leader (docs/internals/failover.md). What another process has as well is neither freed nor closed. So one does: it shares this one's
 //! memory and files, sleeps, and when this one is killed it closes the connections to peers. The rest waits for the last thread, which may still write
 //! to a disk that is slow: the files and listeners, then the connections of clients bit by bit, and last what waits for them.
 //!

@@ -136,6 +136,7 @@ fn sessions_outlive_their_leader() {
 }
 
 #[test]
+#[ignore = "slow; `tests/full cluster` runs it"]
 fn a_small_city_of_workers_is_filled_and_struck() {
     let size = ["--collections", "6", "--segments", "60"];
     let crew = ["--workers", "8", "--query-nodes", "3", "--rounds", "1"];

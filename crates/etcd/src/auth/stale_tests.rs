@@ -16,7 +16,7 @@ use tokio::time::{Instant, advance};
 use tonic::{Request, Status};
 
 use super::freshness::{BARRIER_VALID_FOR, FALLBACK_AFTER};
-use super::testing::{by, enable};
+use super::testing::{as_root, by, enable};
 use super::{Credentials, Guard};
 use crate::cluster::Cluster;
 use crate::convert::member::Scheme;
@@ -144,8 +144,8 @@ async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
     kv.range(serializable("one")).await.expect("permitted");
     kv.node.lags(false);
     let (user, role) = ("one".to_owned(), "r".to_owned());
-    kv.node
-        .wrote([Command::KvAuth(KvAuthChange::RevokeRole { user, role })]);
+    let revoke = Command::KvAuth(KvAuthChange::RevokeRole { user, role });
+    kv.node.wrote([as_root(&kv.node, revoke)]);
     advance(BARRIER_VALID_FOR).await;
     let status = kv.range(serializable("one")).await.expect_err("revoked");
     assert_eq!(status.message(), "etcdserver: permission denied");

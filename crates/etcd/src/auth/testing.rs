@@ -65,3 +65,9 @@ pub(crate) fn by<T>(user: &str, message: T) -> Request<T> {
     }
     request
 }
+
+/// The command on behalf of root.
+pub(crate) fn as_root(node: &Memory, command: Command) -> Command {
+    let (user, revision) = ("root".to_owned(), node.image().kv_auth().revision());
+    Command::By(KvCaller { user, revision }, Box::new(command))
+}

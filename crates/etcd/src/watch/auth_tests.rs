@@ -4,8 +4,8 @@ use quorate_replica::Unavailable;
 use tonic::Code;
 
 use super::testing::{on, serve};
-use crate::auth::testing::enable;
-use crate::testing::Memory;
+use crate::auth::testing::{as_root, enable};
+use crate::testing::{Memory, put_command};
 
 #[tokio::test(start_paused = true)]
 async fn a_lagging_replica_checks_a_new_watch_against_the_current_state() {
@@ -27,7 +27,9 @@ async fn a_watch_created_without_a_leader_ends_when_authentication_turns_out_to_
     assert_eq!(client.next().await.events.len(), 1);
 
     enable(&served.node);
-    served.node.put(&[("a", "secret")]);
+    served
+        .node
+        .wrote([as_root(&served.node, put_command("a", "secret"))]);
     let (code, message) = client.end().await;
     assert_eq!(code, Code::Unavailable);
     assert!(message.contains("authentication was enabled"), "{message}");

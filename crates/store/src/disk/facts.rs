@@ -344,7 +344,7 @@ mod tests {
     }
 
     /// That sled is woken by it cannot be asked for: it takes a disk that fails between two writes a few microseconds
-    /// apart. `tests/power_cut.rs` met that twice in some 800 power cuts.
+    /// apart. `tests/faults/power_cut.rs` met that twice in some 800 power cuts.
     #[test]
     fn who_waits_is_reminded_until_it_ends() {
         let (reminder, reminded) = mpsc::channel();
