@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::connect::Connection;
 use crate::exit::Failure;
+use crate::input::value::millis;
 use crate::serve::raise_open_files_limit;
 use crate::signals::Signals;
 use line::Line;
@@ -69,10 +70,10 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(1..=1_000))]
     slots: u64,
     /// Session TTL, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = |text: &str| millis(text, 0..=u64::MAX))]
     ttl_ms: u64,
     /// Timeout for draining the workers at shutdown, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = value_parser!(u64).range(..=86_400_000))]
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = |text: &str| millis(text, 0..=86_400_000))]
     drain_ms: u64,
     /// Print only worker state changes, not assignments
     #[arg(long)]

@@ -7,6 +7,7 @@ use quorate_bench::SessionOptions;
 
 use super::{Record, measured, program, progress};
 use crate::exit::Failure;
+use crate::input::value::{millis, seconds};
 
 /// Arguments of `quorate bench sessions`.
 #[derive(Debug, Args)]
@@ -28,11 +29,11 @@ pub(super) struct Arguments {
     connections: Option<usize>,
 
     /// Keepalive interval; a session expires after three intervals
-    #[arg(long, value_name = "MS", default_value_t = 5_000)]
+    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = |text: &str| millis(text, 0..=u64::MAX))]
     keep_alive_ms: u64,
 
     /// How long to measure CPU time
-    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 20, value_parser = seconds)]
     seconds: u64,
 
     #[command(flatten)]

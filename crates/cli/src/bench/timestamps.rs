@@ -7,6 +7,7 @@ use quorate_bench::TimestampOptions;
 
 use super::{Record, measured, program, progress};
 use crate::exit::Failure;
+use crate::input::value::seconds;
 
 /// Arguments of `quorate bench timestamps`.
 #[derive(Debug, Args)]
@@ -16,7 +17,7 @@ pub(super) struct Arguments {
     replicas: usize,
 
     /// How long to measure each rate
-    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = seconds)]
     seconds: u64,
 
     /// Number of streams, each with one request in flight
