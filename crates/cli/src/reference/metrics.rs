@@ -15,7 +15,7 @@ const INTRODUCTION: &str = "\
 # Metrics
 
 Each replica serves these metrics in the OpenMetrics text format at `/metrics` on its HTTP port, 9091 by default.
-A histogram has the usual `_bucket`, `_sum` and `_count` series. The `peer` label is the name of another replica.
+A histogram has the usual `_bucket`, `_sum` and `_count` series. The `node` label is the node ID of a peer.
 
 ";
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -96,7 +96,8 @@ fn labels(samples: &[&str]) -> String {
     }
     labels.remove("le");
     let describe = |(name, values)| match name {
-        "peer" => "`peer`".to_owned(),
+        // Its values depend on which replica leads.
+        "node" => "`node`".to_owned(),
         _ => format!("`{name}`: {}", code(values)),
     };
     labels.into_iter().map(describe).collect::<Vec<_>>().join("; ")
