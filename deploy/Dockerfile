@@ -10,6 +10,8 @@ ARG BASE=docker.io/library/debian:bookworm-slim
 FROM ${BUILDER} AS binary
 WORKDIR /source
 COPY . .
+# For `quorate version`: --build-arg QUORATE_COMMIT=$(git rev-parse --short=12 HEAD)
+ARG QUORATE_COMMIT
 RUN cargo build --release --locked && cp target/release/quorate /quorate
 
 FROM ${BASE}

@@ -63,6 +63,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use quorate_api::v1;
 use quorate_replica::machine::{Image, Reply};
 use quorate_replica::{Leadership, Replica};
@@ -149,23 +150,32 @@ impl Led {
     }
 
     /// Proposes, and waits for what the cluster decides.
-    pub(crate) async fn decide(&self, proposal: &Proposal, deadline: Instant) -> Result<Reply, Status> {
-        self.here()?;
-        let decided = self
-            .replica
-            .propose(&proposal.command, proposal.request, deadline)
-            .await;
-        decided
-            .map_err(|unavailable| status::unavailable(&unavailable))?
-            .outcome
-            .map_err(|refusal| status::refused(&refusal))
+    pub(crate) fn decide<'a>(
+        &'a self,
+        proposal: &'a Proposal,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Reply, Status>> {
+        // Boxed, like `image`, so that it is compiled once and not into every method.
+        Box::pin(async move {
+            self.here()?;
+            let decided = self
+                .replica
+                .propose(&proposal.command, proposal.request, deadline)
+                .await;
+            decided
+                .map_err(|unavailable| status::unavailable(&unavailable))?
+                .outcome
+                .map_err(|refusal| status::refused(&refusal))
+        })
     }
 
     /// The state as it is at the leader, or newer.
-    pub(crate) async fn image(&self, deadline: Instant) -> Result<Image, Status> {
-        self.here()?;
-        let image = self.replica.read(deadline).await;
-        image.map_err(|unavailable| status::unavailable(&unavailable))
+    pub(crate) fn image(&self, deadline: Instant) -> BoxFuture<'_, Result<Image, Status>> {
+        Box::pin(async move {
+            self.here()?;
+            let image = self.replica.read(deadline).await;
+            image.map_err(|unavailable| status::unavailable(&unavailable))
+        })
     }
 
     /// A linearizable read.

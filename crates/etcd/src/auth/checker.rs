@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_host::Clock;
+use quorate_host::{BoxFuture, Clock};
 use quorate_replica::Replica;
 use quorate_replica::machine::KvNeed;
 use tokio::time::Instant;
@@ -32,21 +32,33 @@ impl TokenChecker {
     ///
     /// # Errors
     /// [`Denied`] if it is not, or if no leader confirms the state before `deadline`.
-    pub async fn require_login(&self, metadata: &MetadataMap, deadline: Instant) -> Result<(), Denied> {
+    pub fn require_login(
+        &self,
+        metadata: &MetadataMap,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), Denied>> {
         let credentials = Credentials::of(metadata);
-        self.guard
-            .require_recent(&self.replica, &credentials, &KvNeed::Known, deadline)
-            .await
+        Box::pin(async move {
+            self.guard
+                .require_recent(&self.replica, &credentials, &KvNeed::Known, deadline)
+                .await
+        })
     }
 
     /// Checks that the caller has the root role in the current state.
     ///
     /// # Errors
     /// [`Denied`] if it does not, or if no leader confirms the state before `deadline`.
-    pub async fn require_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<(), Denied> {
+    pub fn require_root(
+        &self,
+        metadata: &MetadataMap,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), Denied>> {
         let credentials = Credentials::of(metadata);
-        self.guard
-            .require(&self.replica, &credentials, &KvNeed::Root, deadline)
-            .await
+        Box::pin(async move {
+            self.guard
+                .require(&self.replica, &credentials, &KvNeed::Root, deadline)
+                .await
+        })
     }
 }
