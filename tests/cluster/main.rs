@@ -2,6 +2,7 @@
 //! saw. Needs no privileges. What needs a network that can be cut stands in `tests/faults`.
 #![allow(clippy::unwrap_used, reason = "tests end at what they did not expect")]
 
+mod bulk;
 mod catalog;
 mod compaction;
 mod crash;

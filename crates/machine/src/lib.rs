@@ -74,7 +74,7 @@ pub use feature::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
 pub use image::{Counts, Image};
 pub use keyspace::{Change, ChangeSet, Compacted, HistoryIter, Row};
 pub use lease::Lease;
-pub use machine::{Applied, Machine};
+pub use machine::{Applied, DecodedEntry, Machine};
 pub use object_id::{
     CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
 };

@@ -42,6 +42,39 @@ pub struct Applied {
     pub replayed: bool,
 }
 
+/// A committed entry, ready to be applied.
+pub struct DecodedEntry {
+    index: Index,
+    entry: Entry,
+}
+
+impl DecodedEntry {
+    /// Decodes the entry at `index`.
+    ///
+    /// # Errors
+    /// A [`Fault`] stops the replica: the entry cannot be read, or is of a later release.
+    pub fn new(index: Index, entry: &[u8]) -> Result<Self, Fault> {
+        let entry = entry::decode(index, entry, FEATURE_LEVEL_MAX)?;
+        Ok(Self { index, entry })
+    }
+
+    /// Whether the time to apply it can grow with the size of the state, and not only with its own.
+    #[must_use]
+    pub fn is_bulk(&self) -> bool {
+        is_bulk(&self.entry.command)
+    }
+}
+
+fn is_bulk(command: &Command) -> bool {
+    match command {
+        Command::Kv(txn) => txn.scans(),
+        Command::CompactKv { .. } | Command::RevokeKvLease { .. } => true,
+        Command::ExpireKvLeases { grants } => !grants.is_empty(),
+        Command::By(_, command) => is_bulk(command),
+        _ => false,
+    }
+}
+
 impl Machine {
     /// The state before the first entry: the default database, feature level 1.
     #[must_use]
@@ -61,7 +94,15 @@ impl Machine {
     /// A [`Fault`] stops the replica: the entry is not the next one, cannot be read, or is of a later release.
     pub fn apply(&mut self, index: Index, entry: &[u8]) -> Result<Applied, Fault> {
         self.check_next(index)?;
-        let entry = entry::decode(index, entry, FEATURE_LEVEL_MAX)?;
+        self.apply_decoded(DecodedEntry::new(index, entry)?)
+    }
+
+    /// The same for an entry that the caller has decoded.
+    ///
+    /// # Errors
+    /// As [`Machine::apply`].
+    pub fn apply_decoded(&mut self, DecodedEntry { index, entry }: DecodedEntry) -> Result<Applied, Fault> {
+        self.check_next(index)?;
         if let Command::RaiseFeatureLevel { level } = entry.command {
             feature::check_known(index, level, FEATURE_LEVEL_MAX)?;
         }

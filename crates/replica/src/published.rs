@@ -14,7 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::ArcSwapOption;
 use quorate_machine::{FEATURE_LEVEL_FIRST, Image, Machine};
 use quorate_types::{Index, Revision};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
+use tokio::task::block_in_place;
 
 use crate::space::{Gauged, KvSpace};
 
@@ -95,6 +97,22 @@ impl Published {
             .machine
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a change that can take seconds, and publishes it. Heartbeats and votes must not wait for it: other tasks move to another
+    /// thread, and readers use the image from before instead of blocking their threads on the machine.
+    pub(crate) fn change_at_length<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
+        let work = || {
+            drop(self.image());
+            let changed = change(&mut self.machine());
+            // Here, because freeing that image can take as long as the change.
+            self.publish();
+            changed
+        };
+        match Handle::current().runtime_flavor() {
+            RuntimeFlavor::MultiThread => block_in_place(work),
+            _ => work(),
+        }
     }
 
     /// Has readers see what was applied. Watchers learn of it by [`Self::announce`], which comes after the answers.
@@ -237,6 +255,23 @@ mod tests {
     use quorate_machine::Machine;
 
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_and_read_during_a_long_change() {
+        let published = Published::new(Machine::genesis());
+        let (applying, reading) = (published.clone(), published.clone());
+        let apply = move || {
+            applying.change_at_length(|machine| {
+                machine.skip(Index(0)).expect("the next one");
+                let (read, has_read) = std::sync::mpsc::channel();
+                tokio::spawn(async move { read.send(reading.image().position()) });
+                has_read.recv_timeout(std::time::Duration::from_secs(30))
+            })
+        };
+        let seen_meanwhile = tokio::spawn(async move { apply() }).await.expect("no panic");
+        assert_eq!(seen_meanwhile, Ok(None));
+        assert_eq!(published.image().position(), Some(Index(0)));
+    }
 
     #[tokio::test]
     async fn who_waits_for_an_index_is_woken_by_it_and_by_later_ones() {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use quorate_machine::{Image, Machine};
+use quorate_machine::{DecodedEntry, Image, Machine};
 use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
 use quorate_types::Index;
 use tokio::sync::watch;
@@ -98,7 +98,12 @@ impl StateMachine {
                     self.part_bytes = 0;
                     self.part_end.send_replace(index);
                 }
-                let applied = self.published.machine().apply(index, &command.0);
+                let applied = DecodedEntry::new(index, &command.0).and_then(|entry| match entry.is_bulk() {
+                    true => self
+                        .published
+                        .change_at_length(|machine| machine.apply_decoded(entry)),
+                    false => self.published.machine().apply_decoded(entry),
+                });
                 let applied = applied.map_err(|cause| self.stop(fault(cause)))?;
                 quorate_types::sabotage!(ApplyTwice => if self.applied_reign.borrow().is_none() {
                     self.published.machine().apply_again(&command.0);
@@ -162,13 +167,13 @@ impl StateMachine {
             records.extend(more);
         }
         let records = records.into_iter().map(Ok::<_, std::convert::Infallible>);
-        let machine =
-            Machine::restore_own(records).map_err(|error| Fault::Snapshot { why: chain(&error) })?;
-        *self.published.machine() = machine;
+        let restore =
+            |machine: &mut Machine| Machine::restore_own(records).map(|restored| *machine = restored);
+        let restored = self.published.change_at_length(restore);
+        restored.map_err(|error| Fault::Snapshot { why: chain(&error) })?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.gathered = Gathered::default();
-        self.published.publish();
         self.published.announce();
         Ok(())
     }

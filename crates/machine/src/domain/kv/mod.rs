@@ -53,6 +53,16 @@ impl KvTxn {
         })
     }
 
+    /// Whether it compares or deletes a range of keys. Ranges that it reads are cut off by the result's budget.
+    pub(crate) fn scans(&self) -> bool {
+        self.compares.iter().any(|compare| !compare.range_end.is_empty())
+            || self.success.iter().chain(&self.failure).any(|op| match op {
+                KvOp::Delete(delete) => !delete.range_end.is_empty(),
+                KvOp::Txn(txn) => txn.scans(),
+                KvOp::Range(_) | KvOp::Put(_) => false,
+            })
+    }
+
     /// Whether one of its branches puts a key.
     pub(crate) fn puts(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {

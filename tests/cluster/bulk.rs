@@ -1,0 +1,63 @@
+//! Entries that take longer to apply than an election timeout.
+
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::request_op::Request as Op;
+use quorate_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+
+use crate::support::{LONG, PAUSE, Running, calm};
+
+const BATCHES: i64 = 40;
+const KEYS_PER_BATCH: i64 = 2_500;
+
+#[test]
+#[ignore = "slow; `tests/full cluster` runs it"]
+fn a_large_delete_and_compaction_depose_no_leader() {
+    calm(PAUSE, async |stable| {
+        let cluster = Running::with(3, |plan| plan.argument("--max-txn-ops=2500")).await;
+        let address = format!("http://{}", cluster.leader().await.client_address());
+        let mut keys = KvClient::connect(address).await.unwrap();
+        for batch in 0..BATCHES {
+            let put = |number| PutRequest {
+                key: format!("p/{batch}/{number}").into(),
+                ..PutRequest::default()
+            };
+            let op = |number| RequestOp {
+                request: Some(Op::RequestPut(put(number))),
+            };
+            let success = (0..KEYS_PER_BATCH).map(op).collect();
+            keys.txn(TxnRequest {
+                success,
+                ..TxnRequest::default()
+            })
+            .await
+            .unwrap();
+        }
+        let load = cluster.load("beside").await;
+        load.progress(100, LONG).await.unwrap();
+        let before = cluster.ready(LONG).await.unwrap();
+
+        let delete = DeleteRangeRequest {
+            key: "p/".into(),
+            range_end: "p0".into(),
+            prev_kv: false,
+        };
+        let deleted = keys.delete_range(delete).await.unwrap().into_inner();
+        assert_eq!(deleted.deleted, BATCHES * KEYS_PER_BATCH);
+        let revision = deleted.header.unwrap().revision;
+        keys.compact(CompactionRequest {
+            revision,
+            physical: true,
+        })
+        .await
+        .unwrap();
+
+        load.progress(100, LONG).await.unwrap();
+        let after = cluster.ready(LONG).await.unwrap();
+        stable.unchanged(
+            (before.node, before.term),
+            (after.node, after.term),
+            "during the bulk work",
+        );
+        cluster.verdict_without_failures(load).await;
+    });
+}
