@@ -22,7 +22,7 @@ pub struct DetailError(prost::DecodeError);
 
 impl fmt::Display for DetailError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the error details of an answer cannot be read")
+        f.write_str("the error details of a response cannot be decoded")
     }
 }
 

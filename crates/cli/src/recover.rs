@@ -20,8 +20,8 @@ If several replicas survived, run this without --yes on each, and choose the one
 among those, at the highest index. The old members can never rejoin with their data: wipe their directories.
 
 Example:
-  quorate recover --force-new-cluster --data-dir /var/lib/quorate --name b --yes
-  quorate serve --data-dir /var/lib/quorate --name b --replicas b=10.0.0.2";
+  quorate recover --force-new-cluster --data-dir /var/lib/quorate/data --name b --yes
+  quorate serve --data-dir /var/lib/quorate/data --name b --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -164,7 +164,7 @@ impl View {
             format!("; the old data is kept in {kept}: remove it once the cluster works")
         });
         let line = format!(
-            "{} is the new cluster {}, with everything up to index {}; start it with only itself in --replicas; \
+            "{} is the new cluster {}, with everything up to index {}; start it before the other replicas, which need empty data directories; \
              it serves clients at {}{kept}",
             self.name, self.cluster_id, self.last_index, self.client_address
         );

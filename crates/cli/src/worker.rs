@@ -69,10 +69,10 @@ pub(crate) struct Arguments {
     /// Number of indexes that each index node builds concurrently
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(1..=1_000))]
     slots: u64,
-    /// Session TTL, in milliseconds
+    /// Session TTL: milliseconds, or a duration such as 10s
     #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = |text: &str| millis(text, 0..=u64::MAX))]
     ttl_ms: u64,
-    /// Timeout for draining the workers at shutdown, in milliseconds
+    /// Timeout for draining the workers at shutdown: milliseconds, or a duration such as 30s
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = |text: &str| millis(text, 0..=86_400_000))]
     drain_ms: u64,
     /// Print only worker state changes, not assignments

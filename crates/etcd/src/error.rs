@@ -314,7 +314,7 @@ pub(crate) fn unread(status: Status) -> Status {
 
 /// The machine answered something else than what was asked: replicas of different builds.
 pub(crate) fn unexpected() -> Status {
-    Status::unknown("etcdserver: the cluster's answer is of another kind than the request")
+    Status::unknown("etcdserver: the response type does not match the request")
 }
 
 /// Gives the words of gRPC in Go, which etcd's clients are used to, to what tonic answers by itself before one of our

@@ -21,7 +21,7 @@
 //! let coordinator = Coordinator::builder()
 //!     .name("quorate-0")
 //!     .replicas(["quorate-0", "quorate-1", "quorate-2"].map(replica))
-//!     .data_dir("/var/lib/quorate")
+//!     .data_dir("/var/lib/quorate/data")
 //!     .http("0.0.0.0:9091")
 //!     .start()
 //!     .await?;

@@ -216,7 +216,7 @@ pub enum OpenError {
         what: String,
     },
     /// Two copies of the identity differ.
-    #[error("{path} mixes two data directories: IDENTITY says {file}, facts.sled says {facts}; restore the right one, or wipe the directory and let the replica join again", path = path.display())]
+    #[error("{path} mixes two data directories: IDENTITY has {file}, facts.sled has {facts}; restore the right one, or wipe the directory and let the replica join again", path = path.display())]
     IdentitiesDisagree {
         /// The directory.
         path: PathBuf,

@@ -143,7 +143,7 @@ pub(crate) fn in_words(error: io::Error) -> io::Error {
             | io::ErrorKind::ConnectionReset
             | io::ErrorKind::ConnectionRefused
             | io::ErrorKind::BrokenPipe => {
-                "the other side hung up on the TLS greeting; perhaps it does not speak TLS".to_owned()
+                "the other side closed the connection during the TLS handshake; check that it has TLS enabled".to_owned()
             }
             _ => return error,
         },

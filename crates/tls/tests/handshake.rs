@@ -243,7 +243,7 @@ async fn tls_and_no_tls_are_told_from_each_other() {
     assert_eq!(why.kind(), io::ErrorKind::InvalidData);
 
     let says: [(&[u8], &str); 3] = [
-        (b"", "hung up on the TLS greeting; perhaps it does not speak TLS"),
+        (b"", "during the TLS handshake; check that it has TLS enabled"),
         (
             b"HTTP/1.1 400 Bad Request\r\n\r\n",
             "does not speak TLS; turn TLS on there, or off here",

@@ -10,7 +10,7 @@ const AFTER_HELP: &str = "\
 Without arguments, this runs a single replica that serves the etcd API on 127.0.0.1:2379.
 
 Example, on each of three hosts with its own --name:
-  quorate serve --name a --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --data-dir /var/lib/quorate
+  quorate serve --name a --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --data-dir /var/lib/quorate/data
 
 On SIGTERM the replica transfers leadership, finishes running requests and exits. `quorate config` prints a sample
 configuration file.";

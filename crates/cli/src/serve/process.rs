@@ -8,6 +8,8 @@ use crate::exit::Failure;
 
 /// Open files that ten thousand watchers and the group need.
 const OPEN_FILES_WANTED: u64 = 65_536;
+/// Below this, a replica accepts fewer connections than its limits allow (docs/limits.md).
+const OPEN_FILES_NEEDED: u64 = 17_664;
 
 /// Ends this process when `parent` ends, however it ends.
 pub(crate) fn stop_with_parent(parent: u32) -> Result<(), Failure> {
@@ -40,10 +42,10 @@ pub(crate) fn raise_open_files_limit() {
             tracing::warn!(%errno, "cannot raise the open file limit");
         }
     }
-    if wanted < OPEN_FILES_WANTED {
+    if wanted < OPEN_FILES_NEEDED {
         tracing::warn!(
             limit = wanted,
-            "the open file limit is low and bounds the number of clients; raise it to 65536 (ulimit -n, LimitNOFILE)"
+            "the open file limit reduces the number of client connections; raise it to 65536 (ulimit -n, LimitNOFILE)"
         );
     }
 }

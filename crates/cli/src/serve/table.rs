@@ -183,7 +183,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         flag: "snapshot-every",
         value: "ENTRIES",
         default: Some("20000"),
-        help: "Log entries between snapshots. A large state also waits until the log has grown to its size",
+        help: "Log entries between snapshots; one is also taken every 64 MiB of log. A large state waits until the log has grown to its size",
     },
     Setting {
         flag: "snapshot-keep",

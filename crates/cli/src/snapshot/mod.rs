@@ -45,7 +45,7 @@ Example:
     /// Create one replica's data directory for a new cluster from a backup
     #[command(after_help = "\
 Example, on each of three hosts with its own --name and the same file and list:
-  quorate snapshot restore monday.snap --data-dir /var/lib/quorate --name a \\
+  quorate snapshot restore monday.snap --data-dir /var/lib/quorate/data --name a \\
     --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3
 Then run `quorate serve` on each with the same list.
 
@@ -87,7 +87,7 @@ struct Restore {
     /// The replica's name in the list
     #[arg(long, value_name = "NAME")]
     name: String,
-    /// All replicas of the new cluster, as for `serve`: NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS, ...
+    /// All replicas of the new cluster, separated by commas, as for `serve`: NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS
     #[arg(long, value_name = "LIST")]
     replicas: String,
     /// Gives a repeated restore of the same file and list a different cluster ID; use the same text on each replica

@@ -109,7 +109,7 @@ impl View {
             ),
             (
                 "workers",
-                format!("{} sessions, {} writing clients", self.sessions, self.clients),
+                format!("{} sessions, {} registered clients", self.sessions, self.clients),
             ),
             (
                 "rows",
@@ -229,7 +229,7 @@ feature level   1
 state digest    0000000000000000000000000000000d
 content digest  0000000000000000000000000000000e
 catalog         1 databases, 2 collections, 3 partitions, 4 aliases
-workers         5 sessions, 6 writing clients
+workers         5 sessions, 6 registered clients
 rows            8 (9.0 kB), 10 changes in history
 ";
         let view = View::of(Path::new("x\u{1b}.snap"), &contents());

@@ -74,7 +74,7 @@ impl WorkAudit {
         }
         free.sort_unstable();
         if free != self.free {
-            return object("what is free among works", free.len() as u64);
+            return object("the list of unassigned work", free.len() as u64);
         }
         for (id, worker) in &self.workers {
             let load = |kind: &WorkKind| {

@@ -152,7 +152,7 @@ async fn a_group_over_tls_serves_its_clients_and_no_others() {
 async fn a_client_with_tls_is_told_that_the_group_has_none() {
     let cluster = Cluster::start(1).await;
     let line = no_answer(&cluster, Some(House::new("house").client(None))).await;
-    assert!(line.contains("perhaps it does not speak TLS"), "{line}");
+    assert!(line.contains("check that it has TLS enabled"), "{line}");
     cluster.stop().await;
 }
 

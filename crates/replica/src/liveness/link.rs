@@ -140,7 +140,8 @@ impl Link {
             if std::mem::replace(&mut self.stranger, stranger) != stranger {
                 tracing::warn!(
                     peer = %self.peer, %address, node = theirs.node.0, cluster = %theirs.cluster,
-                    "a different replica responded at this peer's liveness address; check the addresses"
+                    "a different replica responded at this peer's liveness address; this is expected while the peer rejoins \
+                     with an empty data directory, otherwise check the addresses"
                 );
             }
             return false;

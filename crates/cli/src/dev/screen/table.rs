@@ -58,7 +58,7 @@ fn row(state: &State, replica: &Replica, place: usize, selected: bool, wide: boo
     let role = replica.role(state.now);
     let tone = match (&replica.life, role) {
         (_, "leader") => Tone::Good,
-        (Life::Running, "no answer" | "fault") | (Life::Ended(_), _) => Tone::Bad,
+        (Life::Running, "no reply" | "fault") | (Life::Ended(_), _) => Tone::Bad,
         (Life::Paused, _) => Tone::Warn,
         _ => Tone::Plain,
     };

@@ -66,7 +66,7 @@ impl Replica {
             (Life::Unborn | Life::Ended(_), _) => "-",
             (_, Some(status)) => role_word(status.role()),
             (Life::Paused, None) => "silent",
-            (Life::Running, None) => "no answer",
+            (Life::Running, None) => "no reply",
         }
     }
 
@@ -124,7 +124,7 @@ mod tests {
         let ended = |how: &str| Life::Ended(how.to_owned());
         let cases = [
             (Life::Unborn, None, "not started", "-"),
-            (Life::Running, Some(77), "pid 77", "no answer"),
+            (Life::Running, Some(77), "pid 77", "no reply"),
             (Life::Paused, Some(77), "paused", "silent"),
             (ended("signal: 9 (SIGKILL)"), None, "signal 9", "-"),
             (ended("exit status: 0"), None, "exit 0", "-"),
