@@ -38,7 +38,7 @@ struct VersionView {
 }
 
 pub(crate) fn version(arguments: &Version) -> Result<(), Failure> {
-    // The first is set by whoever builds without a git checkout, the second by build.rs.
+    // A build without a git checkout sets the first; build.rs sets the second.
     let commits = [option_env!("QUORATE_COMMIT"), option_env!("QUORATE_GIT_COMMIT")];
     let view = VersionView {
         version: env!("CARGO_PKG_VERSION"),
