@@ -1,36 +1,31 @@
-//! Evens out how full workers are.
+//! Moves assignments from more to less utilized workers.
 //!
-//! The cost of a worker is how full it is: the weight of its works of a kind by its size. A move from one worker to another is worth
-//! it when the one is fuller by a tenth at least, and when it is not the emptier one of the two afterwards. So every move makes the
-//! fullest less full and none is ever taken back; when no two workers differ by a tenth, nothing moves. Channels of one collection
-//! that are with different workers stay so.
+//! Utilization is the weight of a worker's assignments of one kind divided by its capacity. A move needs a
+//! difference of at least a tenth, and must not leave the source less utilized than the target, so no move is
+//! ever undone. Channels of one collection that are on different workers stay apart.
 //!
-//! Promises: only a few works are on their way to one worker at once; while works of a kind are being placed, none of them is balanced;
-//! a search that found nothing is not repeated for a while, and ever more rarely while nothing changes; nothing moves while the balance
-//! is paused, and what somebody has moved by hand stays there for its time. Left out on purpose: index tasks, which end by themselves.
+//! Only a few moves to one worker are in flight at once. A kind is not balanced while assignments of it are
+//! being placed. Nothing moves while balancing is paused, and a manually moved assignment stays for its set
+//! time. Index tasks are not balanced, because they finish by themselves.
 
 use std::collections::BTreeMap;
 
 use quorate_machine::{Work, WorkKind, WorkerId};
-use quorate_types::LogTime;
 
-use crate::crew::Fill;
-use crate::desk::Desk;
-use crate::memory::Memory;
+use crate::backoff::{Extremes, BalanceBackoff};
+use crate::profile::Utilization;
+use crate::context::Context;
+use crate::state::PlannerState;
 
 /// Workers are even when the fullest is fuller than the others by less than one part in so many.
 const PARTS: u64 = 10;
-/// After a search that found nothing, milliseconds.
-const REST_MS: u64 = 1_000;
-/// After many that saw the same. What changes without a trace in how full the fullest and the least full are waits for so long.
-const REST_MS_MAX: u64 = 32_000;
 /// Workers that one search looks into.
 const FULLEST: usize = 3;
 
-/// See the module.
-pub(crate) fn balance(desk: &mut Desk<'_>, memory: &mut Memory) {
-    if desk.image.balance().paused {
-        memory.balance = Rest::default();
+/// Plans moves for each kind of assignment that is unbalanced.
+pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
+    if context.image.balance().paused {
+        state.balance = BalanceBackoff::default();
         return;
     }
     let kinds = [
@@ -39,110 +34,73 @@ pub(crate) fn balance(desk: &mut Desk<'_>, memory: &mut Memory) {
         WorkKind::QuerySegment,
     ];
     let uneven = kinds.into_iter().filter_map(|kind| {
-        let (least, most) = desk.crew.extremes(kind)?;
-        let is_one = !desk.placed.contains(&kind) && is_uneven(most, least);
+        let (least, most) = context.pool.extremes(kind)?;
+        let is_one = !context.placed.contains(&kind) && is_uneven(most, least);
         is_one.then_some((kind, (least, most)))
     });
     let uneven: Extremes = uneven.collect();
-    if !memory.balance.looks(desk.now, &uneven) {
+    if !state.balance.should_search(context.now, &uneven) {
         return;
     }
     let mut found = false;
     for kind in uneven.keys() {
-        found |= level(desk, memory, *kind);
+        found |= level(context, state, *kind);
     }
     if !found {
-        memory.balance.found_nothing(desk.now, uneven);
-    }
-}
-
-/// How full the least full and the fullest worker are, for the kinds of work in which they differ by enough.
-type Extremes = BTreeMap<WorkKind, (Fill, Fill)>;
-
-/// When to look again after a search that found nothing. Some workers never come out even, as two that have three works, and a search
-/// takes some ten milliseconds.
-#[derive(Debug, Default)]
-pub(crate) struct Rest {
-    /// When the last search found nothing, and what it saw.
-    since: LogTime,
-    seen: Extremes,
-    /// For as long as that is all there is to see, milliseconds.
-    length_ms: u64,
-    /// When it ends, if somebody waits for that.
-    pub(crate) due: Option<LogTime>,
-}
-
-impl Rest {
-    /// Whether to look now.
-    fn looks(&mut self, now: LogTime, uneven: &Extremes) -> bool {
-        let length_ms = match *uneven == self.seen {
-            true => self.length_ms,
-            false => self.length_ms.min(REST_MS),
-        };
-        let end = LogTime(self.since.0.saturating_add(length_ms));
-        self.due = (!uneven.is_empty() && now < end).then_some(end);
-        !uneven.is_empty() && self.due.is_none()
-    }
-
-    fn found_nothing(&mut self, now: LogTime, uneven: Extremes) {
-        self.length_ms = match uneven == self.seen {
-            true => (2 * self.length_ms).clamp(REST_MS, REST_MS_MAX),
-            false => REST_MS,
-        };
-        (self.since, self.seen) = (now, uneven);
+        state.balance.found_nothing(context.now, uneven);
     }
 }
 
 /// Whether one worker is so much fuller than another that a move may be worth it.
-pub(crate) fn is_uneven(full: Fill, empty: Fill) -> bool {
+pub(crate) fn is_uneven(full: Utilization, empty: Utilization) -> bool {
     full.0.saturating_sub(empty.0) > full.0 / PARTS
 }
 
 /// Whether it is worth it to move a work of this weight.
-pub(crate) fn is_worth(desk: &mut Desk<'_>, work: Work, from: usize, to: usize, weight: u64) -> bool {
+pub(crate) fn is_worth(context: &mut Context<'_>, work: Work, from: usize, to: usize, weight: u64) -> bool {
     let kind = work.kind();
-    let (full, empty) = (&desk.crew.hands[from], &desk.crew.hands[to]);
-    is_uneven(full.fill(kind), empty.fill(kind))
-        && empty.fill_with(kind, weight) <= full.fill_without(kind, weight)
-        && desk.keeps_apart(work, from, to)
+    let (full, empty) = (&context.pool.live[from], &context.pool.live[to]);
+    is_uneven(full.utilization(kind), empty.utilization(kind))
+        && empty.utilization_with(kind, weight) <= full.utilization_without(kind, weight)
+        && context.keeps_apart(work, from, to)
 }
 
 /// Moves what is worth it; whether there is anything.
-fn level(desk: &mut Desk<'_>, memory: &mut Memory, kind: WorkKind) -> bool {
-    let image = desk.image;
+fn level(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) -> bool {
+    let image = context.image;
     let mut arriving: BTreeMap<WorkerId, usize> = BTreeMap::new();
-    for moving in memory.under_way.values() {
+    for moving in state.in_flight.values() {
         *arriving.entry(moving.to).or_default() += 1;
     }
-    desk.crew.line_up(kind);
+    context.pool.sort_by_utilization(kind);
     let mut found = false;
-    let fullest: Vec<_> = desk.crew.in_order(kind).rev().take(FULLEST).collect();
+    let fullest: Vec<_> = context.pool.in_order(kind).rev().take(FULLEST).collect();
     for from in fullest {
-        let worker = desk.crew.hands[from].id;
+        let worker = context.pool.live[from].id;
         let given = image.assignments_of_kind(worker, kind, None);
-        for assignment in given.take(desk.limits.balance_looks) {
+        for assignment in given.take(context.limits.balance_looks) {
             let work = assignment.work;
-            if memory.under_way.len() >= desk.limits.under_way || !desk.has_room() {
+            if state.in_flight.len() >= context.limits.in_flight || !context.has_capacity() {
                 return true;
             }
-            if assignment.release || memory.leaves(work) {
+            if assignment.release || state.leaves(work) {
                 continue;
             }
             let holding = image.holding(work).filter(|holding| !holding.is_moving());
             let Some(holding) = holding else { continue };
-            if holding.stays_until > desk.now {
-                desk.due_at(holding.stays_until);
+            if holding.stays_until > context.now {
+                context.due_at(holding.stays_until);
                 continue;
             }
-            let Some(to) = desk.choose(work, 0) else { continue };
-            if !is_worth(desk, work, from, to, holding.weight) {
+            let Some(to) = context.choose(work, 0) else { continue };
+            if !is_worth(context, work, from, to, holding.weight) {
                 continue;
             }
             found = true;
-            let arriving = arriving.entry(desk.crew.hands[to].id).or_default();
-            if *arriving < desk.limits.to_one {
+            let arriving = arriving.entry(context.pool.live[to].id).or_default();
+            if *arriving < context.limits.to_one {
                 *arriving += 1;
-                desk.hand_over(memory, work, worker, to, holding.weight);
+                context.hand_over(state, work, worker, to, holding.weight);
             }
         }
     }
@@ -193,32 +151,8 @@ mod tests {
             (5, 9, false),
         ];
         for (full, empty, want) in cases {
-            assert_eq!(is_uneven(Fill(full), Fill(empty)), want, "{full} and {empty}");
+            assert_eq!(is_uneven(Utilization(full), Utilization(empty)), want, "{full} and {empty}");
         }
-    }
-
-    #[test]
-    fn a_search_that_finds_nothing_is_repeated_ever_more_rarely_while_nothing_changes() {
-        let seen = |full| Extremes::from([(WorkKind::QuerySegment, (Fill(1), Fill(full)))]);
-        let mut rest = Rest::default();
-        let mut now = LogTime(5_000);
-        for want_ms in [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 32_000] {
-            assert!(rest.looks(now, &seen(2)));
-            rest.found_nothing(now, seen(2));
-            let end = LogTime(now.0 + want_ms);
-            assert!(!rest.looks(LogTime(end.0 - 1), &seen(2)));
-            assert_eq!(rest.due, Some(end));
-            now = end;
-        }
-        rest.looks(now, &seen(2));
-        rest.found_nothing(now, seen(2));
-        assert!(!rest.looks(LogTime(now.0 + REST_MS - 1), &seen(3)));
-        assert!(
-            rest.looks(LogTime(now.0 + REST_MS), &seen(3)),
-            "something has changed"
-        );
-        assert!(!rest.looks(LogTime(now.0 + REST_MS_MAX), &Extremes::new()));
-        assert_eq!(rest.due, None, "there is nothing to wait for");
     }
 
     #[test]
@@ -232,12 +166,12 @@ mod tests {
         // Three works do not come out even; the last run comes during the rest after that was found.
         world.settle();
         assert_eq!(world.run(), 0);
-        assert!(world.memory.balance.due.is_some());
+        assert!(world.state.balance.due.is_some());
         world.create("c3", 1);
         world.settle();
         assert_eq!(world.spread(WorkKind::DataChannel), "d1:2 d2:2");
         world.now_ms += 10_000;
-        let plan = plan(&world.image(), world.now(), &mut world.memory, &world.limits);
+        let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
         assert!(plan.due.is_none_or(|due| due > world.now()), "{plan:?}");
     }
 

@@ -1,4 +1,4 @@
-//! What the tables of tests are made of: states that came about by commands, and what a plan does to them.
+//! A test fixture that builds a state from commands and applies plans to it.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use quorate_machine::{
 use quorate_types::limits::ASSIGNMENT_MS;
 use quorate_types::{Index, LogTime};
 
-use crate::{Limits, Memory, plan};
+use crate::{Limits, PlannerState, plan};
 
 /// A machine, a clock, and a planner that has run for as long.
 pub(crate) struct World {
     machine: Machine,
     next: u64,
     pub(crate) now_ms: u64,
-    pub(crate) memory: Memory,
+    pub(crate) state: PlannerState,
     pub(crate) limits: Limits,
     /// Ids of the workers, by name.
     pub(crate) ids: BTreeMap<String, WorkerId>,
@@ -32,7 +32,7 @@ impl World {
             machine: Machine::genesis(),
             next: 0,
             now_ms: 1_000,
-            memory: Memory::default(),
+            state: PlannerState::default(),
             limits: Limits::default(),
             ids: BTreeMap::new(),
             row_bytes: 0,
@@ -236,7 +236,7 @@ impl World {
     /// Plans once and applies what came out; how many works change hands.
     pub(crate) fn run(&mut self) -> usize {
         let image = self.image();
-        let plan = plan(&image, self.now(), &mut self.memory, &self.limits);
+        let plan = plan(&image, self.now(), &mut self.state, &self.limits);
         plan.commands.iter().for_each(|command| drop(self.apply(command)));
         assert!(self.image().audit().is_ok());
         plan.moves

@@ -1,49 +1,48 @@
-//! The planner: which worker is to hold which work, and why.
+//! The planner decides which worker gets which assignment (a [`Work`](quorate_machine::Work)), and explains
+//! why.
 //!
-//! Promises: [`plan`] is a function of a state, a time and what it remembers of its own moves. It never acts: it gives commands,
-//! each move with the holder that it saw, and the machine refuses what is not so any more. Nothing that it remembers is needed:
-//! a new leader begins with an empty [`Memory`] and plans the same. Where workers are short, what is placed first is what has the
-//! higher priority, and among equals what has waited longest.
+//! [`plan`] is a pure function of the replicated state, a time and a [`PlannerState`]. It only returns
+//! commands. Each move names the holder that the planner saw, so the state machine rejects a move that is out
+//! of date. A new leader starts with an empty [`PlannerState`] and reaches the same placement. When workers
+//! are scarce, assignments are placed by priority, and then by how long they have waited.
 //!
-//! What a run costs: it reads each worker's row (below a microsecond), each work that is free (as many as the [`Limits`] allow), and
-//! each move under way that it has begun itself. It never goes through all works, nor through what is well placed; the balancer
-//! looks into a few workers, and only when they differ by enough. Where there are several resource groups, a few collections are looked
-//! at every tenth of a second, whether one has moved to another group.
+//! A run reads every worker, the unassigned assignments (up to the [`Limits`]) and its own moves in flight. It
+//! never scans all assignments.
 //!
-//! Left out on purpose: clocks, and when to plan; that is the business of whoever proposes the commands. Hard limits of memory, too:
-//! a worker that has no room says so, and the next one tries.
+//! The caller decides when to plan. The planner enforces no memory limit: a worker without capacity rejects
+//! the assignment, and the next worker is tried.
 //!
-//! Where things are: `crew` has the workers as the rules see them, `choice` says who may take a work and who does it best, `shares`
-//! divides workers among the replicas of a collection; then a file for each rule: `upkeep`, `place`, `patrol`, `clear`,
-//! `empty`, `balance`.
-//! `explain` says in words what they decide.
+//! The rules run in this order: `maintenance`, `placement`, `resource_groups`, `misplaced`, `drain`,
+//! `balance`. They share a `context`, and pick workers through `selection`.
 
+mod backoff;
 mod balance;
-mod choice;
-mod clear;
-mod crew;
-mod desk;
-mod empty;
+mod profile;
+mod selection;
+mod misplaced;
+mod workers;
+mod context;
+mod drain;
 mod explain;
 #[cfg(test)]
 mod fixture;
 mod limits;
-mod memory;
-mod patrol;
-mod place;
+mod state;
+mod resource_groups;
+mod placement;
 #[cfg(test)]
 mod segments_tests;
-mod shares;
-mod upkeep;
+mod replica_split;
+mod maintenance;
 
 use quorate_machine::{Command, Image, WorkCommand, WorkKind};
 use quorate_types::LogTime;
 
-use desk::Desk;
+use context::Context;
 
 pub use explain::{Explanation, Standing, explain, objection};
 pub use limits::Limits;
-pub use memory::Memory;
+pub use state::PlannerState;
 
 /// What is to be done now.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -60,29 +59,29 @@ pub struct Plan {
 
 /// Plans the next commands. `now` is the clock of whoever proposes them, in the measure of log time.
 #[must_use]
-pub fn plan(image: &Image, now: LogTime, memory: &mut Memory, limits: &Limits) -> Plan {
-    let mut desk = Desk::new(image, now, memory, limits);
-    let mut commands = upkeep::reclaim(&mut desk);
-    commands.extend(upkeep::step(&mut desk));
-    commands.extend(upkeep::tidy(&mut desk, memory));
+pub fn plan(image: &Image, now: LogTime, state: &mut PlannerState, limits: &Limits) -> Plan {
+    let mut context = Context::new(image, now, state, limits);
+    let mut commands = maintenance::reclaim(&mut context);
+    commands.extend(maintenance::step(&mut context));
+    commands.extend(maintenance::tidy(&mut context, state));
     for kind in WorkKind::ALL {
-        place::place(&mut desk, memory, *kind);
+        placement::place(&mut context, state, *kind);
     }
-    patrol::patrol(&mut desk, memory);
-    clear::clear(&mut desk, memory);
-    empty::empty(&mut desk, memory);
-    balance::balance(&mut desk, memory);
-    let moves = desk.moves.len();
+    resource_groups::scan(&mut context, state);
+    misplaced::relocate(&mut context, state);
+    drain::drain(&mut context, state);
+    balance::balance(&mut context, state);
+    let moves = context.moves.len();
     let assign = |moves: &[_]| {
         Command::Work(WorkCommand::Assign {
             moves: moves.to_vec(),
         })
     };
-    commands.extend(desk.moves.chunks(limits.moves_per_command).map(assign));
+    commands.extend(context.moves.chunks(limits.moves_per_command).map(assign));
     Plan {
         commands,
         moves,
-        more: desk.more,
-        due: desk.due.into_iter().chain(memory.due()).min(),
+        more: context.more,
+        due: context.due.into_iter().chain(state.due()).min(),
     }
 }

@@ -1,6 +1,6 @@
-//! How much one plan may take on.
+//! Limits on the work of one planner run.
 
-/// See the module.
+/// How much one plan may read and change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// Moves in one command: what applying it may take, some milliseconds.
@@ -16,7 +16,7 @@ pub struct Limits {
     /// Collections with several replicas that one plan divides workers for.
     pub divided: usize,
     /// Works that are on their way from one live worker to another at once.
-    pub under_way: usize,
+    pub in_flight: usize,
     /// Works that the balancer has on their way to one worker at once.
     pub to_one: usize,
     /// Works of one worker that the balancer looks at before it tries the next worker.
@@ -32,7 +32,7 @@ impl Default for Limits {
             steps: 8,
             looked_at: 16_384,
             divided: 512,
-            under_way: 256,
+            in_flight: 256,
             to_one: 16,
             balance_looks: 256,
         }

@@ -1,4 +1,4 @@
-//! What follows from flushed segments: where their indexes are built, and where they are served.
+//! Placement of index tasks and query segments after a flush.
 
 use quorate_machine::{BuiltIndex, CollectionId, Command, Said, WorkCommand, WorkKind, WorkReport};
 

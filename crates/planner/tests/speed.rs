@@ -11,7 +11,7 @@ use quorate_machine::{
     LeaseId, LoadCollection, Machine, OpenSession, QueryCommand, Reply, Said, SaveBinlogPaths, SavedSegment,
     Schema, SegmentId, SegmentState, WantedRows, WorkCommand, WorkKind, WorkReport, Worker, WorkerKind,
 };
-use quorate_planner::{Limits, Memory, plan};
+use quorate_planner::{Limits, PlannerState, plan};
 use quorate_types::{Epoch, Index, LogTime};
 
 const COLLECTIONS: u64 = 10_000;
@@ -32,7 +32,7 @@ struct World {
     machine: Machine,
     next: u64,
     now_ms: u64,
-    memory: Memory,
+    state: PlannerState,
     limits: Limits,
 }
 
@@ -76,7 +76,7 @@ impl World {
         loop {
             let image = self.machine.image();
             let begun = on_cpu_ns();
-            let plan = plan(&image, LogTime(self.now_ms), &mut self.memory, &self.limits);
+            let plan = plan(&image, LogTime(self.now_ms), &mut self.state, &self.limits);
             let took = since_ms(begun);
             drop(image);
             done.plans += 1;
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// A flushed segment, and in its place many.
-    fn fill(&mut self, collection: CollectionId, (session, epoch): (LeaseId, Epoch), segments: u64) {
+    fn utilization(&mut self, collection: CollectionId, (session, epoch): (LeaseId, Epoch), segments: u64) {
         let partition = self
             .machine
             .image()
@@ -186,7 +186,7 @@ fn what_planning_costs() {
         machine: Machine::genesis(),
         next: 0,
         now_ms: 0,
-        memory: Memory::default(),
+        state: PlannerState::default(),
         limits: Limits::default(),
     };
     world.apply(&Command::RaiseFeatureLevel {
@@ -205,7 +205,7 @@ fn what_planning_costs() {
     }
     println!("channels: {:.0?}", world.settle());
     for collection in &all {
-        world.fill(*collection, writer, segments);
+        world.utilization(*collection, writer, segments);
     }
     println!("{:?}", world.machine.image().counts());
     for node in 1..400 {
@@ -229,7 +229,7 @@ fn what_planning_costs() {
     }
     println!("settled: {:.1?}", world.settle());
     println!("idle: {:.3?}", world.settle());
-    world.memory = Memory::default();
+    world.state = PlannerState::default();
     println!("a new leader: {:.3?}", world.settle());
 
     let (session, epoch) = nodes[7];

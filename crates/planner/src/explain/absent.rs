@@ -1,28 +1,26 @@
-//! What is said of works that there are not, and of a segment until a query node has loaded it.
-//!
-//! Promises: each case says who has the rows meanwhile, and what would change it. Left out on purpose: what is to be held and is not;
-//! that follows from the planner's own rules.
+//! Explains why an assignment does not exist, and which worker serves a segment until a query node has loaded
+//! it.
 
 use quorate_machine::{
     CollectionId, IndexId, IndexOutcome, Place, QueryReplicaId, Segment, SegmentId, SegmentState, Work,
 };
 
-use super::words::name;
-use crate::desk::Desk;
+use super::phrases::name;
+use crate::context::Context;
 
 /// Why there is no such work.
-pub(super) fn absent(desk: &Desk<'_>, work: Work) -> Vec<String> {
+pub(super) fn absent(context: &Context<'_>, work: Work) -> Vec<String> {
     let why = match work {
         Work::QuerySegment {
             collection,
             replica,
             segment,
-        } => return unloaded(desk, collection, replica, segment),
+        } => return unloaded(context, collection, replica, segment),
         Work::IndexTask {
             collection,
             segment,
             index,
-        } => return vec![unbuilt(desk, collection, segment, index)],
+        } => return vec![unbuilt(context, collection, segment, index)],
         Work::DataChannel { .. } => "the collection has no such shard",
         Work::QueryChannel { .. } => "the collection has no such replica or shard, or is not loaded",
     };
@@ -31,12 +29,12 @@ pub(super) fn absent(desk: &Desk<'_>, work: Work) -> Vec<String> {
 
 /// Why no query node is to load a segment.
 fn unloaded(
-    desk: &Desk<'_>,
+    context: &Context<'_>,
     collection: CollectionId,
     replica: QueryReplicaId,
     segment: SegmentId,
 ) -> Vec<String> {
-    let Some(segment) = desk.image.segment(collection, segment) else {
+    let Some(segment) = context.image.segment(collection, segment) else {
         return vec!["The segment does not exist, or no longer exists.".to_owned()];
     };
     let stage = match segment.state {
@@ -47,13 +45,13 @@ fn unloaded(
         SegmentState::Sealed => {
             format!(
                 "The segment is sealed and is waiting for {} to flush it.",
-                writer(desk, &segment)
+                writer(context, &segment)
             )
         }
         SegmentState::Flushing => {
             format!(
                 "The segment is being flushed and is waiting for {} to finish.",
-                writer(desk, &segment)
+                writer(context, &segment)
             )
         }
         SegmentState::Flushed => "The segment is flushed.".to_owned(),
@@ -62,30 +60,30 @@ fn unloaded(
         }
     };
     let mut sentences = vec![stage];
-    sentences.extend(served(desk, &segment, replica));
+    sentences.extend(served(context, &segment, replica));
     sentences
 }
 
 /// Who writes down what is left of an open segment.
-fn writer(desk: &Desk<'_>, segment: &Segment) -> String {
+fn writer(context: &Context<'_>, segment: &Segment) -> String {
     let (collection, shard) = (segment.collection, segment.shard);
-    let holding = desk.image.holding(Work::DataChannel { collection, shard });
+    let holding = context.image.holding(Work::DataChannel { collection, shard });
     let holder = holding.and_then(|holding| holding.holder);
-    match holder.filter(|holder| desk.crew.find(*holder).is_some()) {
-        Some(holder) => name(desk, holder),
+    match holder.filter(|holder| context.pool.find(*holder).is_some()) {
+        Some(holder) => name(context, holder),
         None => format!("the next data node assigned to shard {shard}"),
     }
 }
 
 /// Who serves a segment that no query node is to load, or why nobody does.
-fn served(desk: &Desk<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<String> {
+fn served(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<String> {
     let (collection, shard) = (segment.collection, segment.shard);
     let unserved = |what: &str, how: &str| {
         vec![format!(
             "It is not served because its {what} is not loaded; run `quorate {how}` to load it."
         )]
     };
-    let Some(load) = desk.image.load(collection) else {
+    let Some(load) = context.image.load(collection) else {
         return unserved("collection", "load");
     };
     if !load.partitions.has(segment.partition) {
@@ -102,15 +100,15 @@ fn served(desk: &Desk<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<St
     };
     vec![
         "Query nodes load it after the flush.".to_owned(),
-        led(desk, shard),
+        led(context, shard),
     ]
 }
 
 /// Who has a segment's rows because they came through its shard's channel.
-fn led(desk: &Desk<'_>, shard: Work) -> String {
+fn led(context: &Context<'_>, shard: Work) -> String {
     let (collection, replica, number) = shard.parts();
-    let load = desk.image.load(collection);
-    let leaders = load.map_or_else(Vec::new, |load| desk.image.shard_leaders(&load));
+    let load = context.image.load(collection);
+    let leaders = load.map_or_else(Vec::new, |load| context.image.shard_leaders(&load));
     let leads = leaders
         .into_iter()
         .find(|leader| leader.replica.0 == replica && u64::from(leader.shard) == number);
@@ -125,23 +123,23 @@ fn led(desk: &Desk<'_>, shard: Work) -> String {
 
 /// Who serves a segment until a query node has loaded it, or for what it is served itself; `None` when there is nothing to say, and for
 /// other works.
-pub(super) fn meanwhile(desk: &Desk<'_>, work: Work) -> Option<String> {
+pub(super) fn meanwhile(context: &Context<'_>, work: Work) -> Option<String> {
     let Work::QuerySegment {
         collection, segment, ..
     } = work
     else {
         return None;
     };
-    let shard = desk.image.shard_of(work)?;
+    let shard = context.image.shard_of(work)?;
     let is_dropped = |segment: Segment| segment.state == SegmentState::Dropped;
-    if desk.image.segment(collection, segment).is_some_and(is_dropped) {
+    if context.image.segment(collection, segment).is_some_and(is_dropped) {
         return Some(
             "The segment was compacted, and is served until all its replacements are loaded.".to_owned(),
         );
     }
-    let seen = desk.image.shard_segment(shard, segment);
+    let seen = context.image.shard_segment(shard, segment);
     match seen.map(|seen| seen.place) {
-        Some(Place::Leader) => Some(led(desk, shard)),
+        Some(Place::Leader) => Some(led(context, shard)),
         Some(Place::Nobody) => Some("Meanwhile searches miss its rows.".to_owned()),
         Some(Place::Growing | Place::Node(_)) => None,
         None => Some("Meanwhile the segments that it was compacted from are served.".to_owned()),
@@ -149,8 +147,8 @@ pub(super) fn meanwhile(desk: &Desk<'_>, work: Work) -> Option<String> {
 }
 
 /// Why nobody is to build an index for a segment.
-fn unbuilt(desk: &Desk<'_>, collection: CollectionId, segment: SegmentId, index: IndexId) -> String {
-    let results = desk.image.index_results(collection, segment);
+fn unbuilt(context: &Context<'_>, collection: CollectionId, segment: SegmentId, index: IndexId) -> String {
+    let results = context.image.index_results(collection, segment);
     let result = results.into_iter().find(|result| result.index == index);
     match result.map(|result| result.outcome) {
         Some(IndexOutcome::Built(_)) => "There is no such assignment: the index is already built.".to_owned(),

@@ -1,22 +1,22 @@
-//! Why a work is where it is, why nobody holds it yet, and what it waits for: in words, from the state alone.
+//! Explains why an assignment is where it is, or what it is waiting for.
 //!
-//! Promises: the words follow from the same rules that make the plans, so they cannot say anything else; any replica gives them.
-//! Left out on purpose: the past. The state knows what is, not who moved what when.
+//! Explanations use the planner's own rules and only the current state, so any replica can give them. They do
+//! not cover past moves.
 
 mod absent;
 #[cfg(test)]
 mod tests;
-mod words;
+mod phrases;
 
 use quorate_machine::{Assignment, Holding, Image, Work, WorkKind, WorkerId};
 use quorate_types::{Epoch, LogTime};
 
 use crate::balance::is_worth;
-use crate::choice::Hindrance;
-use crate::desk::Desk;
+use crate::selection::Obstacle;
+use crate::context::Context;
 use crate::limits::Limits;
-use crate::memory::Memory;
-use words::{name, nobody_can, seconds};
+use crate::state::PlannerState;
+use phrases::{name, nobody_can, seconds};
 
 /// Where a work stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum Standing {
     Leaving,
 }
 
-/// See the module.
+/// The state of one assignment, and the reasons for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// What.
@@ -55,30 +55,30 @@ pub struct Explanation {
 /// Explains works, each by itself. `now` is as in [`plan`](crate::plan).
 #[must_use]
 pub fn explain(image: &Image, now: LogTime, works: &[Work]) -> Vec<Explanation> {
-    let (mut memory, limits) = (Memory::default(), Limits::default());
-    let mut desk = Desk::new(image, now, &mut memory, &limits);
-    works.iter().map(|work| explain_one(&mut desk, *work)).collect()
+    let (mut state, limits) = (PlannerState::default(), Limits::default());
+    let mut context = Context::new(image, now, &mut state, &limits);
+    works.iter().map(|work| explain_one(&mut context, *work)).collect()
 }
 
 /// Why the machine does not give a work to a worker, as far as the worker is the reason.
 #[must_use]
 pub fn objection(image: &Image, now: LogTime, work: Work, to: WorkerId) -> Option<String> {
-    let (mut memory, limits) = (Memory::default(), Limits::default());
-    let desk = Desk::new(image, now, &mut memory, &limits);
-    let Some(at) = desk.crew.find(to) else {
+    let (mut state, limits) = (PlannerState::default(), Limits::default());
+    let context = Context::new(image, now, &mut state, &limits);
+    let Some(at) = context.pool.find(to) else {
         return Some(format!("Worker {to} is gone."));
     };
     let kind = work.kind().worker();
-    let hand = &desk.crew.hands[at];
-    if hand.kind != kind {
+    let worker = &context.pool.live[at];
+    if worker.kind != kind {
         return Some(format!(
             "This assignment needs {}; {} is {}.",
-            words::one(kind),
-            hand.face.name,
-            words::one(hand.kind)
+            phrases::one(kind),
+            worker.profile.name,
+            phrases::one(worker.kind)
         ));
     }
-    let hindrance = match work {
+    let obstacle = match work {
         Work::QueryChannel {
             replica, collection, ..
         }
@@ -86,39 +86,39 @@ pub fn objection(image: &Image, now: LogTime, work: Work, to: WorkerId) -> Optio
             replica, collection, ..
         } => {
             let served = image.replica_at(to, collection);
-            served.filter(|served| *served != replica).map(Hindrance::Serves)
+            served.filter(|served| *served != replica).map(Obstacle::Serves)
         }
         Work::DataChannel { .. } | Work::IndexTask { .. } => None,
     };
-    let hindrance = hindrance.or_else(|| hand.draining.then_some(Hindrance::Draining))?;
-    Some(words::because_of(hindrance, &hand.face.name))
+    let obstacle = obstacle.or_else(|| worker.draining.then_some(Obstacle::Draining))?;
+    Some(phrases::because_of(obstacle, &worker.profile.name))
 }
 
-fn explain_one(desk: &mut Desk<'_>, work: Work) -> Explanation {
-    let Some(holding) = desk.image.holding(work) else {
+fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
+    let Some(holding) = context.image.holding(work) else {
         return Explanation {
             work,
             standing: Standing::Absent,
             holder: None,
             next: None,
-            sentences: absent::absent(desk, work),
+            sentences: absent::absent(context, work),
         };
     };
     let (standing, mut sentences) = match holding.holder {
-        _ if holding.retired => (Standing::Leaving, leaving(desk, &holding)),
-        None => free(desk, work, &holding),
-        Some(holder) => match holding.next.filter(|_| desk.crew.find(holder).is_some()) {
-            Some(next) => (Standing::Moving, moving(desk, work, &holding, (holder, next))),
-            None => given(desk, work, &holding, holder),
+        _ if holding.retired => (Standing::Leaving, leaving(context, &holding)),
+        None => free(context, work, &holding),
+        Some(holder) => match holding.next.filter(|_| context.pool.find(holder).is_some()) {
+            Some(next) => (Standing::Moving, moving(context, work, &holding, (holder, next))),
+            None => given(context, work, &holding, holder),
         },
     };
     if !holding.retired
-        && let Some(meanwhile) = absent::meanwhile(desk, work)
+        && let Some(meanwhile) = absent::meanwhile(context, work)
     {
         sentences.insert(1, meanwhile);
     }
     if holding.failures > 0 {
-        sentences.push(words::failed(&holding));
+        sentences.push(phrases::failed(&holding));
     }
     Explanation {
         work,
@@ -127,22 +127,22 @@ fn explain_one(desk: &mut Desk<'_>, work: Work) -> Explanation {
         next: holding.next,
         sentences: sentences
             .iter()
-            .map(|sentence| words::capital(sentence))
+            .map(|sentence| phrases::capital(sentence))
             .collect(),
     }
 }
 
-fn leaving(desk: &Desk<'_>, holding: &Holding) -> Vec<String> {
+fn leaving(context: &Context<'_>, holding: &Holding) -> Vec<String> {
     let workers = [holding.holder, holding.next, holding.former];
-    let names: Vec<_> = workers.into_iter().flatten().map(|id| name(desk, id)).collect();
+    let names: Vec<_> = workers.into_iter().flatten().map(|id| name(context, id)).collect();
     let has = if names.len() == 1 { "has" } else { "have" };
     vec![format!(
         "The assignment is no longer needed; {} {has} not released it yet.",
-        words::list(&names)
+        phrases::list(&names)
     )]
 }
 
-fn free(desk: &mut Desk<'_>, work: Work, holding: &Holding) -> (Standing, Vec<String>) {
+fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (Standing, Vec<String>) {
     // Its rows may well be served, by its shard's leader.
     let nobody = match work.kind() {
         WorkKind::QuerySegment => "No query node has loaded the segment",
@@ -150,53 +150,53 @@ fn free(desk: &mut Desk<'_>, work: Work, holding: &Holding) -> (Standing, Vec<St
             "No worker holds this assignment"
         }
     };
-    if holding.free_at > desk.now {
-        let left_ms = holding.free_at.0 - desk.now.0;
-        let rests = format!("{nobody}; it will be retried in {}.", seconds(left_ms));
-        return (Standing::Resting, vec![rests]);
+    if holding.free_at > context.now {
+        let left_ms = holding.free_at.0 - context.now.0;
+        let cooldowns = format!("{nobody}; it will be retried in {}.", seconds(left_ms));
+        return (Standing::Resting, vec![cooldowns]);
     }
-    let next = match desk.choose(work, holding.failures) {
+    let next = match context.choose(work, holding.failures) {
         Some(at) => format!(
             "It is queued for placement; {} would get it now.",
-            name(desk, desk.crew.hands[at].id)
+            name(context, context.pool.live[at].id)
         ),
-        None => nobody_can(&hindrances(desk, work, None), work.kind().worker()),
+        None => nobody_can(&obstacles(context, work, None), work.kind().worker()),
     };
     (Standing::Free, vec![format!("{nobody}."), next])
 }
 
 /// Why each worker of the right kind, but for one, does not get a work.
-fn hindrances(desk: &mut Desk<'_>, work: Work, but: Option<WorkerId>) -> Vec<(Hindrance, String)> {
-    let shares = desk.shares_for(work);
+fn obstacles(context: &mut Context<'_>, work: Work, but: Option<WorkerId>) -> Vec<(Obstacle, String)> {
+    let shares = context.shares_for(work);
     let kind = work.kind().worker();
-    let hands = desk.crew.hands.iter().enumerate();
-    let others = hands.filter(|(_, hand)| hand.kind == kind && Some(hand.id) != but);
-    let hindered = others.filter_map(|(at, hand)| {
-        let hindrance = desk.hindrance(at, work, &shares)?;
-        Some((hindrance, hand.face.name.clone()))
+    let live = context.pool.live.iter().enumerate();
+    let others = live.filter(|(_, worker)| worker.kind == kind && Some(worker.id) != but);
+    let hindered = others.filter_map(|(at, worker)| {
+        let obstacle = context.obstacle(at, work, &shares)?;
+        Some((obstacle, worker.profile.name.clone()))
     });
     hindered.collect()
 }
 
 fn moving(
-    desk: &Desk<'_>,
+    context: &Context<'_>,
     work: Work,
     holding: &Holding,
     (holder, next): (WorkerId, WorkerId),
 ) -> Vec<String> {
-    let (from, to) = (name(desk, holder), name(desk, next));
+    let (from, to) = (name(context, holder), name(context, next));
     let how = if work.kind().is_exclusive() {
         format!("{to} gets it once {from} has released it.")
     } else {
         format!("{from} serves it until {to} holds it.")
     };
-    let is_draining = desk
-        .crew
+    let is_draining = context
+        .pool
         .find(holder)
-        .is_some_and(|at| desk.crew.hands[at].draining);
+        .is_some_and(|at| context.pool.live[at].draining);
     let why = if is_draining {
         format!("It is moving because {from} is draining.")
-    } else if holding.stays_until > desk.now {
+    } else if holding.stays_until > context.now {
         "It was moved manually.".to_owned()
     } else {
         "It is moving to balance the load or to free a node for another replica.".to_owned()
@@ -204,16 +204,16 @@ fn moving(
     vec![format!("The assignment is moving from {from} to {to}."), how, why]
 }
 
-fn given(desk: &mut Desk<'_>, work: Work, holding: &Holding, holder: WorkerId) -> (Standing, Vec<String>) {
-    let worker = name(desk, holder);
-    let Some(at) = desk.crew.find(holder) else {
+fn given(context: &mut Context<'_>, work: Work, holding: &Holding, holder: WorkerId) -> (Standing, Vec<String>) {
+    let worker = name(context, holder);
+    let Some(at) = context.pool.find(holder) else {
         let gone = format!("It was assigned to {worker}; it will be reassigned.");
         return (Standing::Given, vec![gone]);
     };
-    let session = desk.image.worker(holder).and_then(|worker| worker.session);
-    let epoch = session.and_then(|session| desk.image.session(session));
+    let session = context.image.worker(holder).and_then(|worker| worker.session);
+    let epoch = session.and_then(|session| context.image.session(session));
     let epoch = epoch.map_or(Epoch(0), |session| session.epoch);
-    let assignment = desk.image.assignment(holder, work);
+    let assignment = context.image.assignment(holder, work);
     let is_held = assignment.is_some_and(|assignment| assignment.is_held(epoch));
     let how = match assignment {
         Some(assignment) => held(&worker, assignment, epoch),
@@ -221,10 +221,10 @@ fn given(desk: &mut Desk<'_>, work: Work, holding: &Holding, holder: WorkerId) -
     };
     let mut sentences = vec![how];
     if let Some(former) = holding.former {
-        let former = name(desk, former);
+        let former = name(context, former);
         sentences.push(format!("{former} held it before and has not released it yet."));
     }
-    sentences.push(stays(desk, work, holding, at));
+    sentences.push(stays(context, work, holding, at));
     let standing = if is_held { Standing::Held } else { Standing::Given };
     (standing, sentences)
 }
@@ -242,32 +242,32 @@ fn held(worker: &str, assignment: Assignment, epoch: Epoch) -> String {
 }
 
 /// Why it is not on its way to another worker.
-fn stays(desk: &mut Desk<'_>, work: Work, holding: &Holding, at: usize) -> String {
+fn stays(context: &mut Context<'_>, work: Work, holding: &Holding, at: usize) -> String {
     let kind = work.kind();
-    let hand = &desk.crew.hands[at];
-    let (id, worker, draining) = (hand.id, name(desk, hand.id), hand.draining);
+    let worker = &context.pool.live[at];
+    let (id, worker, draining) = (worker.id, name(context, worker.id), worker.draining);
     if kind == WorkKind::IndexTask {
         return "It stays there until the index is built.".to_owned();
     }
-    let to = desk.choose(work, 0).filter(|to| *to != at);
+    let to = context.choose(work, 0).filter(|to| *to != at);
     match to {
         Some(to) if draining => {
-            let to = name(desk, desk.crew.hands[to].id);
+            let to = name(context, context.pool.live[to].id);
             format!(
                 "{worker} is draining; the assignment will move to {to} when fewer moves are in progress."
             )
         }
         None if draining => {
-            let hindrances = hindrances(desk, work, Some(id));
+            let obstacles = obstacles(context, work, Some(id));
             format!(
                 "{worker} is draining, but keeps the assignment for now. {}",
-                nobody_can(&hindrances, kind.worker())
+                nobody_can(&obstacles, kind.worker())
             )
         }
-        _ if holding.stays_until > desk.now => words::moved_here(holding.stays_until.0 - desk.now.0),
-        Some(_) if desk.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
-        Some(to) if is_worth(desk, work, at, to, holding.weight) => {
-            let to = name(desk, desk.crew.hands[to].id);
+        _ if holding.stays_until > context.now => phrases::moved_here(holding.stays_until.0 - context.now.0),
+        Some(_) if context.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
+        Some(to) if is_worth(context, work, at, to, holding.weight) => {
+            let to = name(context, context.pool.live[to].id);
             format!(
                 "{to} has over 10% less load, so this or another assignment of {worker} will move there, \
                  a few at a time."

@@ -1,4 +1,4 @@
-//! Situations, and what is said of them.
+//! Explanations of channels.
 
 mod segments;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_machine::Command;
-use quorate_planner::{Limits, Memory, plan};
+use quorate_planner::{Limits, PlannerState, plan};
 use quorate_types::LogTime;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -38,7 +38,7 @@ pub(crate) async fn run(duties: Duties, end: CancellationToken) {
 
 async fn plan_on(duties: &Duties) {
     sleep(AFTER_TAKEOVER).await;
-    let (mut memory, limits) = (Memory::default(), Limits::default());
+    let (mut memory, limits) = (PlannerState::default(), Limits::default());
     let mut revisions = duties.published.subscribe();
     loop {
         revisions.mark_unchanged();

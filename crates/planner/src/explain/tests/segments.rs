@@ -1,4 +1,4 @@
-//! What is said of segments and of their indexes.
+//! Explanations of segments and their indexes.
 
 use quorate_machine::{
     AllocId, Binlog, BinlogKind, CollectionId, CompactedSegment, CompleteCompaction, CreatePartition,

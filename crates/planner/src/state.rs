@@ -1,7 +1,7 @@
-//! What the planner remembers from one run to the next.
+//! What the planner keeps from one run to the next.
 //!
-//! Promises: losing it costs a little work and changes no plan for good. It is bounded by the number of workers, and by the moves
-//! that may be under way.
+//! Losing it costs some work, but does not change the final placement. Its size is bounded by the number of
+//! workers and of moves in flight.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,46 +9,46 @@ use std::sync::Arc;
 use quorate_machine::{CollectionId, FreeWork, Image, Work, WorkKind, WorkerId};
 use quorate_types::LogTime;
 
-use crate::balance::Rest;
-use crate::crew::Face;
+use crate::backoff::BalanceBackoff;
+use crate::profile::WorkerProfile;
 
 /// After a move that came to nothing, its work stays where it is for this long, milliseconds; longer after each further one.
-const REST_MS: u64 = 2_000;
+const COOLDOWN_MS: u64 = 2_000;
 
-/// See the module.
+/// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
-pub struct Memory {
+pub struct PlannerState {
     /// Workers as they described themselves in their present sessions.
-    pub(crate) faces: BTreeMap<WorkerId, Arc<Face>>,
+    pub(crate) profiles: BTreeMap<WorkerId, Arc<WorkerProfile>>,
     /// Works that are on their way from one live worker to another because of a plan of ours.
-    pub(crate) under_way: BTreeMap<Work, UnderWay>,
+    pub(crate) in_flight: BTreeMap<Work, InFlightMove>,
     /// Works that were to move and could not, and until when they stay.
-    rests: BTreeMap<Work, LogTime>,
+    cooldowns: BTreeMap<Work, LogTime>,
     /// Where the next run goes on among the free works of a kind, when the last one did not get through.
     pub(crate) reached: BTreeMap<WorkKind, FreeWork>,
     /// The last collection whose workers' groups were looked at, and when to look at the next ones.
-    pub(crate) patrolled: CollectionId,
-    pub(crate) patrol_from: LogTime,
+    pub(crate) group_scan_cursor: CollectionId,
+    pub(crate) group_scan_at: LogTime,
     /// When to look next at segments whose time may have come.
     pub(crate) tidy_from: LogTime,
     /// When the balancer looks again.
-    pub(crate) balance: Rest,
+    pub(crate) balance: BalanceBackoff,
 }
 
-/// A work between two workers.
+/// An assignment that is moving between two live workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UnderWay {
+pub(crate) struct InFlightMove {
     pub(crate) from: WorkerId,
     pub(crate) to: WorkerId,
     pub(crate) weight: u64,
 }
 
-impl Memory {
+impl PlannerState {
     /// Takes note of what became of the moves since the last run.
     pub(crate) fn follow(&mut self, image: &Image, now: LogTime) {
-        self.rests.retain(|_, until| *until > now);
-        let rests = &mut self.rests;
-        self.under_way.retain(|work, moving| {
+        self.cooldowns.retain(|_, until| *until > now);
+        let cooldowns = &mut self.cooldowns;
+        self.in_flight.retain(|work, moving| {
             let Some(holding) = image.holding(*work) else {
                 return false;
             };
@@ -57,8 +57,8 @@ impl Memory {
                 return true;
             }
             if holding.holder == Some(moving.from) {
-                let rest_ms = REST_MS << holding.failures.min(5);
-                rests.insert(*work, LogTime(now.0.saturating_add(rest_ms)));
+                let cooldown_ms = COOLDOWN_MS << holding.failures.min(5);
+                cooldowns.insert(*work, LogTime(now.0.saturating_add(cooldown_ms)));
             }
             false
         });
@@ -66,11 +66,11 @@ impl Memory {
 
     /// Whether a work that somebody has is to be left alone for now.
     pub(crate) fn leaves(&self, work: Work) -> bool {
-        self.under_way.contains_key(&work) || self.rests.contains_key(&work)
+        self.in_flight.contains_key(&work) || self.cooldowns.contains_key(&work)
     }
 
     /// When a rest ends that somebody waits for.
     pub(crate) fn due(&self) -> Option<LogTime> {
-        self.rests.values().copied().chain(self.balance.due).min()
+        self.cooldowns.values().copied().chain(self.balance.due).min()
     }
 }

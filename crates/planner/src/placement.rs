@@ -1,32 +1,32 @@
-//! Finds workers for what nobody holds.
+//! Finds workers for unassigned assignments, in queue order.
 //!
-//! Promises: in the order of the queue, as far as the limits allow; what cannot be placed makes nobody behind it wait, and is tried
-//! again when something has changed.
+//! An assignment that cannot be placed does not block those behind it, and is tried again when the state
+//! changes.
 
 use std::collections::BTreeSet;
 
 use quorate_machine::{CollectionId, WorkKind};
 
-use crate::desk::Desk;
-use crate::memory::Memory;
+use crate::context::Context;
+use crate::state::PlannerState;
 
-/// See the module.
-pub(crate) fn place(desk: &mut Desk<'_>, memory: &mut Memory, kind: WorkKind) {
-    let image = desk.image;
-    let mut last = memory.reached.remove(&kind);
+/// Assigns the unassigned assignments of one kind.
+pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
+    let image = context.image;
+    let mut last = state.reached.remove(&kind);
     let mut hopeless: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
     for (looked, free) in image.free_works_after(kind, last).enumerate() {
-        if !desk.has_room() {
+        if !context.has_capacity() {
             return;
         }
-        if looked >= desk.limits.looked_at || desk.is_spent() {
-            memory.reached.extend(last.map(|last| (kind, last)));
-            desk.more = true;
+        if looked >= context.limits.looked_at || context.is_spent() {
+            state.reached.extend(last.map(|last| (kind, last)));
+            context.more = true;
             return;
         }
         last = Some(free);
-        if free.free_at > desk.now {
-            desk.due_at(free.free_at);
+        if free.free_at > context.now {
+            context.due_at(free.free_at);
             continue;
         }
         let (collection, scope, _) = free.work.parts();
@@ -37,11 +37,11 @@ pub(crate) fn place(desk: &mut Desk<'_>, memory: &mut Memory, kind: WorkKind) {
         let Some(holding) = image.holding(free.work) else {
             continue;
         };
-        match desk.choose(free.work, holding.failures) {
+        match context.choose(free.work, holding.failures) {
             Some(to) => {
-                desk.assign(free.work, None, to, holding.weight);
-                if !desk.placed.contains(&kind) {
-                    desk.placed.push(kind);
+                context.assign(free.work, None, to, holding.weight);
+                if !context.placed.contains(&kind) {
+                    context.placed.push(kind);
                 }
             }
             None if is_served => {
@@ -137,7 +137,7 @@ mod tests {
             epoch,
             reports,
         }));
-        let plan = crate::plan(&world.image(), world.now(), &mut world.memory, &world.limits);
+        let plan = crate::plan(&world.image(), world.now(), &mut world.state, &world.limits);
         assert_eq!((plan.moves, plan.due), (0, Some(LogTime(world.now_ms + 250))));
         world.now_ms += 250;
         assert_eq!(world.run(), 1);

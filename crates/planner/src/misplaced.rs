@@ -1,25 +1,25 @@
-//! Clears workers for a replica that has too few, because another one of the same collection took them when it was alone.
+//! Moves assignments off workers that now belong to another replica or resource group.
 
 use quorate_machine::WorkKind;
 
-use crate::desk::Desk;
-use crate::empty::{Moved, move_away};
-use crate::memory::Memory;
+use crate::context::Context;
+use crate::drain::{MoveOutcome, move_away};
+use crate::state::PlannerState;
 
-/// See the module. The division of workers says which; what they have of the collection goes to the others of its replica.
-pub(crate) fn clear(desk: &mut Desk<'_>, memory: &mut Memory) {
-    let image = desk.image;
+/// Plans moves off the workers in [`Context::misplaced`], to other workers of the same replica.
+pub(crate) fn relocate(context: &mut Context<'_>, state: &mut PlannerState) {
+    let image = context.image;
     // Moving one may divide for another collection and find more.
     let mut next = 0;
-    while let Some(&(at, collection)) = desk.to_clear.get(next) {
+    while let Some(&(at, collection)) = context.misplaced.get(next) {
         next += 1;
-        let worker = desk.crew.hands[at].id;
+        let worker = context.pool.live[at].id;
         for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
             for assignment in image.assignments_of_kind(worker, kind, Some(collection)) {
-                match move_away(desk, memory, at, &assignment) {
-                    Moved::Yes => {}
-                    Moved::Nobody => break,
-                    Moved::Full => return,
+                match move_away(context, state, at, &assignment) {
+                    MoveOutcome::Handled => {}
+                    MoveOutcome::NoWorker => break,
+                    MoveOutcome::LimitReached => return,
                 }
             }
         }

@@ -1,25 +1,25 @@
-//! Empties workers that are to stop: their works leave first, and nobody notices.
+//! Moves assignments off draining workers.
 //!
-//! Promises: what is served stays until the next worker has it; a bounded number is under way. Left out on purpose: index tasks. A
-//! worker that is being emptied gets no more of them and finishes what it has begun.
+//! A worker keeps serving an assignment until its successor has it. Index tasks are not moved: a draining
+//! worker finishes those it has and gets no new ones.
 
 use quorate_machine::{Assignment, WorkKind};
 
-use crate::desk::Desk;
-use crate::memory::{Memory, UnderWay};
+use crate::context::Context;
+use crate::state::{PlannerState, InFlightMove};
 
 /// Works of one worker that a run looks at.
 const LOOKED_AT_MAX: usize = 1_024;
 
-/// See the module.
-pub(crate) fn empty(desk: &mut Desk<'_>, memory: &mut Memory) {
-    let image = desk.image;
-    for at in 0..desk.crew.hands.len() {
-        let hand = &desk.crew.hands[at];
-        if !hand.draining {
+/// Plans moves off all draining workers.
+pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
+    let image = context.image;
+    for at in 0..context.pool.live.len() {
+        let worker = &context.pool.live[at];
+        if !worker.draining {
             continue;
         }
-        let (worker, mut hopeless) = (hand.id, None);
+        let (worker, mut hopeless) = (worker.id, None);
         let lasting = WorkKind::ALL.iter().filter(|kind| **kind != WorkKind::IndexTask);
         let given = lasting.flat_map(|kind| image.assignments_of_kind(worker, *kind, None));
         for assignment in given.take(LOOKED_AT_MAX) {
@@ -28,58 +28,58 @@ pub(crate) fn empty(desk: &mut Desk<'_>, memory: &mut Memory) {
             if hopeless == Some(group) {
                 continue;
             }
-            match move_away(desk, memory, at, &assignment) {
-                Moved::Yes => {}
-                Moved::Nobody => hopeless = Some(group),
-                Moved::Full => return,
+            match move_away(context, state, at, &assignment) {
+                MoveOutcome::Handled => {}
+                MoveOutcome::NoWorker => hopeless = Some(group),
+                MoveOutcome::LimitReached => return,
             }
         }
     }
 }
 
-/// What became of a work that is to leave its worker.
+/// The result of trying to move an assignment off its worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Moved {
+pub(crate) enum MoveOutcome {
     /// It leaves, now or already, or it is not to be moved.
-    Yes,
+    Handled,
     /// Nobody can take it.
-    Nobody,
+    NoWorker,
     /// Too much is under way.
-    Full,
+    LimitReached,
 }
 
 /// Finds another worker for what the one at `from` was given.
 pub(crate) fn move_away(
-    desk: &mut Desk<'_>,
-    memory: &mut Memory,
+    context: &mut Context<'_>,
+    state: &mut PlannerState,
     from: usize,
     assignment: &Assignment,
-) -> Moved {
+) -> MoveOutcome {
     let work = assignment.work;
-    if assignment.release || memory.leaves(work) {
-        return Moved::Yes;
+    if assignment.release || state.leaves(work) {
+        return MoveOutcome::Handled;
     }
-    if memory.under_way.len() >= desk.limits.under_way || !desk.has_room() {
-        return Moved::Full;
+    if state.in_flight.len() >= context.limits.in_flight || !context.has_capacity() {
+        return MoveOutcome::LimitReached;
     }
-    let worker = desk.crew.hands[from].id;
-    let Some(holding) = desk.image.holding(work) else {
-        return Moved::Yes;
+    let worker = context.pool.live[from].id;
+    let Some(holding) = context.image.holding(work) else {
+        return MoveOutcome::Handled;
     };
     if holding.is_moving() || holding.holder != Some(worker) {
         // Another leader's move, or on its way to here.
         if let (Some(from), Some(to)) = (holding.holder, holding.next) {
             let weight = holding.weight;
-            memory.under_way.insert(work, UnderWay { from, to, weight });
+            state.in_flight.insert(work, InFlightMove { from, to, weight });
         }
-        return Moved::Yes;
+        return MoveOutcome::Handled;
     }
-    match desk.choose(work, holding.failures) {
+    match context.choose(work, holding.failures) {
         Some(to) if to != from => {
-            desk.hand_over(memory, work, worker, to, holding.weight);
-            Moved::Yes
+            context.hand_over(state, work, worker, to, holding.weight);
+            MoveOutcome::Handled
         }
-        _ => Moved::Nobody,
+        _ => MoveOutcome::NoWorker,
     }
 }
 
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn only_so_many_are_under_way() {
         let mut world = World::new();
-        world.limits.under_way = 5;
+        world.limits.in_flight = 5;
         world.join("d1", "", &[]);
         for collection in 0..12 {
             world.create(&format!("c{collection}"), 1);
@@ -128,7 +128,7 @@ mod tests {
         }
         assert_eq!(moves, [5, 5, 2]);
         // A new leader knows nothing of the moves, and makes them no second time.
-        world.memory = Memory::default();
+        world.state = PlannerState::default();
         assert_eq!(world.run(), 0);
     }
 }

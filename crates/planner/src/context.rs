@@ -1,4 +1,4 @@
-//! What the rules of one run work with: the state, the workers, and the moves so far.
+//! The inputs of one planner run, and the moves that its rules have chosen so far.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,73 +8,73 @@ use quorate_machine::{
 };
 use quorate_types::LogTime;
 
-use crate::crew::{Crew, Hand};
+use crate::workers::{WorkerPool, LiveWorker};
 use crate::limits::Limits;
-use crate::memory::{Memory, UnderWay};
-use crate::shares::{Seat, divide};
+use crate::state::{PlannerState, InFlightMove};
+use crate::replica_split::{Candidate, divide};
 
-/// See the module.
-pub(crate) struct Desk<'a> {
+/// What the rules of one run share.
+pub(crate) struct Context<'a> {
     pub(crate) image: &'a Image,
     pub(crate) now: LogTime,
     pub(crate) limits: &'a Limits,
-    pub(crate) crew: Crew,
+    pub(crate) pool: WorkerPool,
     pub(crate) moves: Vec<WorkMove>,
     /// A limit stopped a rule: there is more to do at once.
     pub(crate) more: bool,
     /// When there is something to do though nothing changes.
     pub(crate) due: Option<LogTime>,
     /// Workers that are for one replica of a collection, and have something of another one still.
-    pub(crate) to_clear: Vec<(usize, CollectionId)>,
+    pub(crate) misplaced: Vec<(usize, CollectionId)>,
     /// Kinds of which this plan places something.
     pub(crate) placed: Vec<WorkKind>,
     /// The resource groups of query nodes, by their places; empty while there is only one group.
     groups: Vec<String>,
-    shares: BTreeMap<CollectionId, Rc<Shares>>,
+    shares: BTreeMap<CollectionId, Rc<ReplicaSplit>>,
     divided: usize,
     /// Who has channels of the same collection or replica, by the workers' places.
     neighbours: BTreeMap<(WorkKind, CollectionId, u64), Vec<usize>>,
 }
 
-/// Which workers are for which replica of a collection.
+/// Which workers belong to which replica of a collection.
 #[derive(Debug)]
-pub(crate) enum Shares {
+pub(crate) enum ReplicaSplit {
     /// There is one replica: whoever serves no other one may serve it, if it is in this group.
     Sole(Option<String>),
     /// There are several: by the workers' places, whom each is for, and whom it serves.
-    Divided(Vec<Share>),
+    Divided(Vec<ReplicaRole>),
     /// This run has divided enough; the next one goes on.
     Later,
 }
 
-/// A worker, for one collection.
+/// The replica that a worker belongs to, and the one that it currently serves.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Share {
+pub(crate) struct ReplicaRole {
     /// `None`: it is in another group than all of them.
     pub(crate) replica: Option<QueryReplicaId>,
     pub(crate) serves: Option<QueryReplicaId>,
 }
 
-impl<'a> Desk<'a> {
-    pub(crate) fn new(image: &'a Image, now: LogTime, memory: &mut Memory, limits: &'a Limits) -> Self {
-        memory.follow(image, now);
-        let crew = Crew::new(image, memory);
-        let group = |hand: &Hand| match hand.kind {
-            WorkerKind::QueryNode => image.resource_group_of(hand.id).unwrap_or_default(),
+impl<'a> Context<'a> {
+    pub(crate) fn new(image: &'a Image, now: LogTime, state: &mut PlannerState, limits: &'a Limits) -> Self {
+        state.follow(image, now);
+        let pool = WorkerPool::new(image, state);
+        let group = |worker: &LiveWorker| match worker.kind {
+            WorkerKind::QueryNode => image.resource_group_of(worker.id).unwrap_or_default(),
             _ => String::new(),
         };
         let is_grouped = image.resource_groups().nth(1).is_some();
-        let grouped = if is_grouped { &crew.hands[..] } else { &[] };
+        let grouped = if is_grouped { &pool.live[..] } else { &[] };
         let groups = grouped.iter().map(group).collect();
         Self {
             image,
             now,
             limits,
-            crew,
+            pool,
             moves: Vec::new(),
             more: false,
             due: None,
-            to_clear: Vec::new(),
+            misplaced: Vec::new(),
             placed: Vec::new(),
             groups,
             shares: BTreeMap::new(),
@@ -89,50 +89,50 @@ impl<'a> Desk<'a> {
     }
 
     /// Whether this plan has room for another move; if not, there is more to do.
-    pub(crate) fn has_room(&mut self) -> bool {
-        let has_room = self.moves.len() < self.limits.moves;
-        self.more |= !has_room;
-        has_room
+    pub(crate) fn has_capacity(&mut self) -> bool {
+        let has_capacity = self.moves.len() < self.limits.moves;
+        self.more |= !has_capacity;
+        has_capacity
     }
 
     /// Gives a work to the worker at `to`.
     pub(crate) fn assign(&mut self, work: Work, from: Option<WorkerId>, to: usize, weight: u64) {
         let kind = work.kind();
-        let before = from.and_then(|from| self.crew.find(from));
-        self.crew.give(to, kind, weight);
+        let before = from.and_then(|from| self.pool.find(from));
+        self.pool.give(to, kind, weight);
         if let Some(before) = before {
-            self.crew.take(before, kind, weight);
+            self.pool.take(before, kind, weight);
         }
         if let Some(neighbours) = self.neighbours.get_mut(&neighbourhood(work)) {
             let left = neighbours.iter().position(|at| Some(*at) == before);
             left.map(|left| neighbours.swap_remove(left));
             neighbours.push(to);
         }
-        let to = self.crew.hands[to].id;
+        let to = self.pool.live[to].id;
         self.moves.push(WorkMove { work, from, to });
     }
 
     /// The same for a work that somebody has, and that is watched until it has arrived.
     pub(crate) fn hand_over(
         &mut self,
-        memory: &mut Memory,
+        state: &mut PlannerState,
         work: Work,
         from: WorkerId,
         to: usize,
         weight: u64,
     ) {
         self.assign(work, Some(from), to, weight);
-        let to = self.crew.hands[to].id;
-        memory.under_way.insert(work, UnderWay { from, to, weight });
+        let to = self.pool.live[to].id;
+        state.in_flight.insert(work, InFlightMove { from, to, weight });
     }
 
     /// Who is for which replica of a collection.
-    pub(crate) fn shares(&mut self, collection: CollectionId) -> Rc<Shares> {
+    pub(crate) fn shares(&mut self, collection: CollectionId) -> Rc<ReplicaSplit> {
         if let Some(shares) = self.shares.get(&collection) {
             return Rc::clone(shares);
         }
         let shares = Rc::new(self.divide(collection));
-        if !matches!(*shares, Shares::Later) {
+        if !matches!(*shares, ReplicaSplit::Later) {
             self.shares.insert(collection, Rc::clone(&shares));
         }
         shares
@@ -153,20 +153,20 @@ impl<'a> Desk<'a> {
         !self.groups.is_empty()
     }
 
-    fn divide(&mut self, collection: CollectionId) -> Shares {
+    fn divide(&mut self, collection: CollectionId) -> ReplicaSplit {
         let load = self.image.load(collection);
         let replicas = load.map_or_else(Vec::new, |load| load.replicas);
         if let [] | [_] = &replicas[..] {
             let group = replicas.into_iter().next().map(|replica| replica.resource_group);
-            return Shares::Sole(group.filter(|_| self.is_grouped()));
+            return ReplicaSplit::Sole(group.filter(|_| self.is_grouped()));
         }
         if self.is_spent() {
             self.more = true;
-            return Shares::Later;
+            return ReplicaSplit::Later;
         }
         self.divided += 1;
         let serving = self.serving(collection);
-        let mut shares = vec![Share::default(); self.crew.hands.len()];
+        let mut shares = vec![ReplicaRole::default(); self.pool.live.len()];
         let mut groups: BTreeMap<&str, Vec<QueryReplicaId>> = BTreeMap::new();
         for QueryReplica { id, resource_group } in &replicas {
             groups.entry(resource_group).or_default().push(*id);
@@ -176,10 +176,10 @@ impl<'a> Desk<'a> {
         }
         for (at, share) in shares.iter().enumerate() {
             if share.serves.is_some() && share.serves != share.replica {
-                self.to_clear.push((at, collection));
+                self.misplaced.push((at, collection));
             }
         }
-        Shares::Divided(shares)
+        ReplicaSplit::Divided(shares)
     }
 
     fn divide_group(
@@ -188,29 +188,29 @@ impl<'a> Desk<'a> {
         replicas: &[QueryReplicaId],
         collection: CollectionId,
         serving: &BTreeMap<WorkerId, QueryReplicaId>,
-        shares: &mut [Share],
+        shares: &mut [ReplicaRole],
     ) {
-        let hands = self.crew.hands.iter().enumerate();
-        let takes = hands.filter(|(_, hand)| hand.kind == WorkerKind::QueryNode && !hand.draining);
+        let live = self.pool.live.iter().enumerate();
+        let takes = live.filter(|(_, worker)| worker.kind == WorkerKind::QueryNode && !worker.draining);
         let there: Vec<_> = takes.filter(|(at, _)| self.is_in(*at, group)).collect();
-        let seats: Vec<_> = there
+        let candidates: Vec<_> = there
             .iter()
-            .map(|(_, hand)| Seat {
-                zone: &hand.face.zone,
-                serves: serving.get(&hand.id).copied(),
+            .map(|(_, worker)| Candidate {
+                zone: &worker.profile.zone,
+                serves: serving.get(&worker.id).copied(),
             })
             .collect();
-        let divided = divide(&seats, replicas, collection.0);
-        for (((at, _), seat), replica) in there.iter().zip(&seats).zip(divided) {
-            let serves = seat.serves;
-            shares[*at] = Share { replica, serves };
+        let divided = divide(&candidates, replicas, collection.0);
+        for (((at, _), candidate), replica) in there.iter().zip(&candidates).zip(divided) {
+            let serves = candidate.serves;
+            shares[*at] = ReplicaRole { replica, serves };
         }
     }
 
     /// Who has something of which replica. A small collection is read, for a large one the workers are asked.
     pub(crate) fn serving(&self, collection: CollectionId) -> BTreeMap<WorkerId, QueryReplicaId> {
-        let hands = &self.crew.hands;
-        let few = 2 * hands.len();
+        let live = &self.pool.live;
+        let few = 2 * live.len();
         let kinds = [WorkKind::QueryChannel, WorkKind::QuerySegment];
         let works = kinds
             .into_iter()
@@ -218,8 +218,8 @@ impl<'a> Desk<'a> {
         let mut serving = BTreeMap::new();
         for (read, (work, holding)) in works.enumerate() {
             if read == few {
-                let served = |hand: &Hand| Some((hand.id, self.image.replica_at(hand.id, collection)?));
-                return hands.iter().filter_map(served).collect();
+                let served = |worker: &LiveWorker| Some((worker.id, self.image.replica_at(worker.id, collection)?));
+                return live.iter().filter_map(served).collect();
             }
             let replica = QueryReplicaId(work.parts().1);
             let workers = [holding.holder, holding.next, holding.former];
@@ -241,13 +241,13 @@ impl<'a> Desk<'a> {
     /// Who has a channel of the same collection, or of the same replica of it, once for each.
     pub(crate) fn neighbours(&mut self, work: Work) -> &[usize] {
         let key = neighbourhood(work);
-        let (image, crew) = (self.image, &self.crew);
+        let (image, pool) = (self.image, &self.pool);
         self.neighbours.entry(key).or_insert_with(|| {
             let (kind, collection, scope) = key;
             image
                 .works_of_scope(kind, collection, scope)
                 .flat_map(|(_, holding)| [holding.holder, holding.next])
-                .filter_map(|worker| crew.find(worker?))
+                .filter_map(|worker| pool.find(worker?))
                 .collect()
         })
     }

@@ -1,19 +1,19 @@
-//! The words of explanations.
+//! Phrases that explanations share.
 
 use quorate_machine::{Holding, WorkerId, WorkerKind};
 
-use crate::choice::Hindrance;
-use crate::desk::Desk;
+use crate::selection::Obstacle;
+use crate::context::Context;
 
 /// Names that a list has at most.
 const NAMED_MAX: usize = 3;
 
 /// A worker's kind and name; one that is gone has none any more.
-pub(super) fn name(desk: &Desk<'_>, id: WorkerId) -> String {
-    match desk.crew.find(id) {
+pub(super) fn name(context: &Context<'_>, id: WorkerId) -> String {
+    match context.pool.find(id) {
         Some(at) => {
-            let hand = &desk.crew.hands[at];
-            format!("{} {}", hand.kind, hand.face.name)
+            let worker = &context.pool.live[at];
+            format!("{} {}", worker.kind, worker.profile.name)
         }
         None => format!("worker {id}, which is gone"),
     }
@@ -65,19 +65,19 @@ pub(super) fn failed(holding: &Holding) -> String {
     format!("It failed {times}; last error: {:?}.", holding.failure)
 }
 
-/// Why nobody gets a work. `hindrances` names the workers of the kind that it needs, each with what is in its way.
-pub(super) fn nobody_can(hindrances: &[(Hindrance, String)], kind: WorkerKind) -> String {
+/// Why nobody gets a work. `obstacles` names the workers of the kind that it needs, each with what is in its way.
+pub(super) fn nobody_can(obstacles: &[(Obstacle, String)], kind: WorkerKind) -> String {
     let kind = one(kind);
-    if hindrances.is_empty() {
+    if obstacles.is_empty() {
         return format!("It is waiting for {kind}, and none is available.");
     }
-    let mut kinds: Vec<_> = hindrances.iter().map(|(hindrance, _)| *hindrance).collect();
+    let mut kinds: Vec<_> = obstacles.iter().map(|(obstacle, _)| *obstacle).collect();
     kinds.sort_unstable();
     kinds.dedup();
-    let reason = |hindrance: &Hindrance| {
-        let hindered = hindrances.iter().filter(|(other, _)| other == hindrance);
+    let reason = |obstacle: &Obstacle| {
+        let hindered = obstacles.iter().filter(|(other, _)| other == obstacle);
         let names: Vec<_> = hindered.map(|(_, name)| name.clone()).collect();
-        because(*hindrance, &list(&names), names.len() == 1)
+        because(*obstacle, &list(&names), names.len() == 1)
     };
     let reasons: Vec<_> = kinds.iter().map(reason).collect();
     format!(
@@ -87,27 +87,27 @@ pub(super) fn nobody_can(hindrances: &[(Hindrance, String)], kind: WorkerKind) -
 }
 
 /// What is in one worker's way, as a sentence.
-pub(super) fn because_of(hindrance: Hindrance, name: &str) -> String {
-    format!("{}.", because(hindrance, name, true))
+pub(super) fn because_of(obstacle: Obstacle, name: &str) -> String {
+    format!("{}.", because(obstacle, name, true))
 }
 
-fn because(hindrance: Hindrance, names: &str, is_one: bool) -> String {
+fn because(obstacle: Obstacle, names: &str, is_one: bool) -> String {
     let (is, has, serves) = if is_one {
         ("is", "has", "serves")
     } else {
         ("are", "have", "serve")
     };
-    match hindrance {
-        Hindrance::Draining => format!("{names} {is} draining"),
-        Hindrance::NoSlot => format!("{names} {has} no free slot"),
-        Hindrance::Serves(replica) => {
+    match obstacle {
+        Obstacle::Draining => format!("{names} {is} draining"),
+        Obstacle::NoSlot => format!("{names} {has} no free slot"),
+        Obstacle::Serves(replica) => {
             format!(
                 "{names} {serves} replica {replica} of the collection, and a worker can serve only one \
                  replica"
             )
         }
-        Hindrance::IsFor(replica) => format!("{names} {is} reserved for replica {replica} of the collection"),
-        Hindrance::Group => format!("{names} {is} in another resource group"),
-        Hindrance::Later => format!("{names} {has} not been considered yet"),
+        Obstacle::IsFor(replica) => format!("{names} {is} reserved for replica {replica} of the collection"),
+        Obstacle::Group => format!("{names} {is} in another resource group"),
+        Obstacle::Later => format!("{names} {has} not been considered yet"),
     }
 }

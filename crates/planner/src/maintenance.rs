@@ -1,48 +1,48 @@
-//! What has to be done before anything is placed: taking back what workers left that are gone, the next steps of chores, and what
-//! happens to segments by time.
+//! The rules that run before placement: reclaim the assignments of lost workers, advance background jobs, and
+//! seal or purge segments by age.
 
 use quorate_machine::{Command, DataCommand, WorkCommand};
 use quorate_types::LogTime;
 use quorate_types::limits::{RECLAIMED_PER_COMMAND_MAX, SEGMENTS_PER_COMMAND_MAX};
 
-use crate::desk::Desk;
-use crate::memory::Memory;
+use crate::context::Context;
+use crate::state::PlannerState;
 
 /// Between two looks at segments whose time may have come, milliseconds. A look goes through those that take rows now.
 const TIDY_INTERVAL_MS: u64 = 1_000;
 
 /// Takes back what was given to workers that are gone.
-pub(crate) fn reclaim(desk: &mut Desk<'_>) -> Vec<Command> {
+pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<Command> {
     let commands = |&(worker, left): &(_, u64)| {
         let commands = left.div_ceil(RECLAIMED_PER_COMMAND_MAX as u64) as usize;
         std::iter::repeat_n(WorkCommand::Reclaim { worker }, commands)
     };
-    let mut all = desk.crew.gone.iter().flat_map(commands);
+    let mut all = context.pool.gone.iter().flat_map(commands);
     let now = all
         .by_ref()
-        .take(desk.limits.reclaims)
+        .take(context.limits.reclaims)
         .map(Command::Work)
         .collect();
     let more = all.next().is_some();
-    desk.more |= more;
+    context.more |= more;
     now
 }
 
 /// Goes on with the chores: a few steps of each, all in flight at once, since where one stops the next one goes on.
-pub(crate) fn step(desk: &mut Desk<'_>) -> Vec<Command> {
-    let chores: Vec<_> = desk.image.chores().take(desk.limits.steps).collect();
+pub(crate) fn step(context: &mut Context<'_>) -> Vec<Command> {
+    let chores: Vec<_> = context.image.chores().take(context.limits.steps).collect();
     let all = chores.iter().copied().cycle();
-    let steps = if chores.is_empty() { 0 } else { desk.limits.steps };
+    let steps = if chores.is_empty() { 0 } else { context.limits.steps };
     all.take(steps)
         .map(|chore| Command::Work(WorkCommand::Step(chore)))
         .collect()
 }
 
 /// Seals segments that are old, idle or promised to nobody, and forgets those that were dropped long ago.
-pub(crate) fn tidy(desk: &mut Desk<'_>, memory: &mut Memory) -> Vec<Command> {
-    let (image, now) = (desk.image, desk.now);
-    if now < memory.tidy_from {
-        desk.due_at(memory.tidy_from);
+pub(crate) fn tidy(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<Command> {
+    let (image, now) = (context.image, context.now);
+    if now < state.tidy_from {
+        context.due_at(state.tidy_from);
         return Vec::new();
     }
     let segments: Vec<_> = image
@@ -52,8 +52,8 @@ pub(crate) fn tidy(desk: &mut Desk<'_>, memory: &mut Memory) -> Vec<Command> {
     let forgets = image.has_segments_to_forget(now);
     let is_all = segments.len() < SEGMENTS_PER_COMMAND_MAX && !forgets;
     if is_all {
-        memory.tidy_from = LogTime(now.0.saturating_add(TIDY_INTERVAL_MS));
-        desk.due_at(memory.tidy_from);
+        state.tidy_from = LogTime(now.0.saturating_add(TIDY_INTERVAL_MS));
+        context.due_at(state.tidy_from);
     }
     let seal = (!segments.is_empty()).then_some(DataCommand::SealSegments { segments });
     let forget = forgets.then_some(DataCommand::ForgetSegments);
@@ -81,7 +81,7 @@ mod tests {
         };
         world.run();
         assert_eq!(state(&world), Some(SegmentState::Growing));
-        let plan = plan(&world.image(), world.now(), &mut world.memory, &world.limits);
+        let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
         assert!(plan.due.is_some(), "it looks again by itself");
         world.now_ms += SEGMENT_AGE_MS_MAX;
         world.run();
@@ -97,7 +97,7 @@ mod tests {
         }
         world.settle();
         world.leave("d1");
-        let plan = plan(&world.image(), world.now(), &mut world.memory, &world.limits);
+        let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
         assert_eq!(plan.commands.len(), 2, "as many commands as it takes");
         world.join("d2", "", &[]);
         world.settle();

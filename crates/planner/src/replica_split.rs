@@ -1,70 +1,70 @@
-//! Divides the workers among the replicas of one collection.
+//! Splits the query nodes among the replicas of one collection.
 //!
-//! Promises: no worker is for two replicas of a collection, as its death would take both. Each replica gets its share of the
-//! workers before any of them takes works, so the first one cannot take all. Where there are as many zones as replicas, each zone
-//! is for one replica, so the end of a zone leaves the others whole. Both give way when a replica has less than half of its share:
-//! then it gets workers of the one that has the most.
+//! No worker serves two replicas of a collection, because its failure would affect both. Each replica gets its
+//! share of the workers before anything is assigned, so the first cannot take them all. With at least as many
+//! zones as replicas, each zone serves one replica, so a zone outage leaves the others intact. A replica with
+//! less than half of its share takes workers from the largest, even across zones.
 
 use std::collections::BTreeMap;
 
 use quorate_machine::QueryReplicaId;
 
-/// A worker, as far as one collection is concerned.
+/// A worker that may serve a replica of the collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seat<'a> {
+pub(crate) struct Candidate<'a> {
     /// Where it runs; may be empty.
     pub(crate) zone: &'a str,
     /// The replica that it has something of.
     pub(crate) serves: Option<QueryReplicaId>,
 }
 
-/// The replica that each of `seats` is for. `replicas` ascend, and `turn` says which of them comes first among equals: it differs
+/// The replica that each of `candidates` is for. `replicas` ascend, and `turn` says which of them comes first among equals: it differs
 /// between collections, so that odd workers do not always fall to the first replicas.
 pub(crate) fn divide(
-    seats: &[Seat<'_>],
+    candidates: &[Candidate<'_>],
     replicas: &[QueryReplicaId],
     turn: u64,
 ) -> Vec<Option<QueryReplicaId>> {
     let count = replicas.len();
     if count == 0 {
-        return vec![None; seats.len()];
+        return vec![None; candidates.len()];
     }
     let first = (turn % count as u64) as usize;
-    let mut given = Given {
+    let mut allocation = Allocation {
         // In places among `replicas`.
-        to: seats
+        to: candidates
             .iter()
-            .map(|seat| replicas.binary_search(&seat.serves?).ok())
+            .map(|candidate| replicas.binary_search(&candidate.serves?).ok())
             .collect(),
         counts: vec![0; count],
         order: (first..count).chain(0..first).collect(),
     };
-    for place in given.to.iter().flatten() {
-        given.counts[*place] += 1;
+    for place in allocation.to.iter().flatten() {
+        allocation.counts[*place] += 1;
     }
     let mut zones: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for (at, seat) in seats.iter().enumerate() {
-        zones.entry(seat.zone).or_default().push(at);
+    for (at, candidate) in candidates.iter().enumerate() {
+        zones.entry(candidate.zone).or_default().push(at);
     }
     if zones.len() >= count {
         let mut zones: Vec<_> = zones.into_values().collect();
         zones.sort_by_key(|zone| std::cmp::Reverse(zone.len()));
-        zones.iter().for_each(|zone| given.hand_out_zone(zone));
+        zones.iter().for_each(|zone| allocation.hand_out_zone(zone));
     } else {
-        given.hand_out(0..seats.len());
+        allocation.hand_out(0..candidates.len());
     }
-    given.even_out(seats);
-    given.to.iter().map(|place| Some(replicas[(*place)?])).collect()
+    allocation.even_out(candidates);
+    allocation.to.iter().map(|place| Some(replicas[(*place)?])).collect()
 }
 
-struct Given {
+struct Allocation {
     to: Vec<Option<usize>>,
     counts: Vec<usize>,
     /// Who comes first among equals.
     order: Vec<usize>,
 }
 
-impl Given {
+impl Allocation {
     fn poorest(&self) -> usize {
         let poorest = self.order.iter().copied().min_by_key(|place| self.counts[*place]);
         poorest.expect("there is a replica")
@@ -78,8 +78,8 @@ impl Given {
     }
 
     /// One by one, each to whom has the fewest.
-    fn hand_out(&mut self, seats: impl Iterator<Item = usize>) {
-        for at in seats {
+    fn hand_out(&mut self, candidates: impl Iterator<Item = usize>) {
+        for at in candidates {
             if self.to[at].is_none() {
                 self.give(at, self.poorest());
             }
@@ -104,8 +104,8 @@ impl Given {
 
     /// Takes from whom has the most for whom has less than half of its share: first who has nothing of the collection yet, then
     /// the youngest.
-    fn even_out(&mut self, seats: &[Seat<'_>]) {
-        let share = seats.len() / self.counts.len();
+    fn even_out(&mut self, candidates: &[Candidate<'_>]) {
+        let share = candidates.len() / self.counts.len();
         loop {
             let poorest = self.poorest();
             let richest = self.order.iter().copied().max_by_key(|place| self.counts[*place]);
@@ -114,8 +114,8 @@ impl Given {
             if has >= share.div_ceil(2).max(1) || most < has + 2 {
                 return;
             }
-            let theirs = (0..seats.len()).filter(|at| self.to[*at] == Some(richest));
-            let at = theirs.max_by_key(|at| (seats[*at].serves.is_none(), *at));
+            let theirs = (0..candidates.len()).filter(|at| self.to[*at] == Some(richest));
+            let at = theirs.max_by_key(|at| (candidates[*at].serves.is_none(), *at));
             self.give(at.expect("it has some"), poorest);
         }
     }
@@ -126,11 +126,11 @@ mod tests {
     use super::*;
 
     /// `a1 a- b2`: workers by zone and by the replica that they serve.
-    fn seats(text: &str) -> Vec<Seat<'_>> {
+    fn candidates(text: &str) -> Vec<Candidate<'_>> {
         text.split_whitespace()
             .map(|word| {
                 let (zone, serves) = word.split_at(word.len() - 1);
-                Seat {
+                Candidate {
                     zone: zone.trim_matches('_'),
                     serves: serves.parse().ok().map(QueryReplicaId),
                 }
@@ -175,7 +175,7 @@ mod tests {
         ];
         for (name, has, replicas, want) in cases {
             let replicas: Vec<_> = (1..=*replicas).map(QueryReplicaId).collect();
-            let divided = divide(&seats(has), &replicas, 0);
+            let divided = divide(&candidates(has), &replicas, 0);
             let show = |replica: &Option<QueryReplicaId>| {
                 replica.map_or_else(|| "-".to_owned(), |replica| replica.to_string())
             };
@@ -188,7 +188,7 @@ mod tests {
     fn odd_workers_fall_to_another_replica_of_another_collection() {
         let replicas = [QueryReplicaId(1), QueryReplicaId(2)];
         for turn in 0..4 {
-            let divided = divide(&seats("_- _- _-"), &replicas, turn);
+            let divided = divide(&candidates("_- _- _-"), &replicas, turn);
             let first = replicas[(turn % 2) as usize];
             assert_eq!(divided.iter().filter(|has| **has == Some(first)).count(), 2);
         }

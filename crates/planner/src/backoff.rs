@@ -1,0 +1,79 @@
+//! Delays the next balancer search after one that found nothing to move.
+
+use std::collections::BTreeMap;
+
+use quorate_machine::WorkKind;
+use quorate_types::LogTime;
+
+use crate::profile::Utilization;
+
+/// After a search that found nothing, milliseconds.
+const BACKOFF_MS: u64 = 1_000;
+/// After many that saw the same. What changes without a trace in how full the fullest and the least full are waits for so long.
+const BACKOFF_MS_MAX: u64 = 32_000;
+
+/// The lowest and highest utilization, for each kind of assignment that is unbalanced.
+pub(crate) type Extremes = BTreeMap<WorkKind, (Utilization, Utilization)>;
+
+/// When to search again. Some loads never become even, such as three assignments on two workers, and a search
+/// takes tens of milliseconds.
+#[derive(Debug, Default)]
+pub(crate) struct BalanceBackoff {
+    /// When the last search found nothing, and what it saw.
+    since: LogTime,
+    seen: Extremes,
+    /// For as long as that is all there is to see, milliseconds.
+    length_ms: u64,
+    /// When it ends, if somebody waits for that.
+    pub(crate) due: Option<LogTime>,
+}
+
+impl BalanceBackoff {
+    /// Whether to look now.
+    pub(crate) fn should_search(&mut self, now: LogTime, uneven: &Extremes) -> bool {
+        let length_ms = match *uneven == self.seen {
+            true => self.length_ms,
+            false => self.length_ms.min(BACKOFF_MS),
+        };
+        let end = LogTime(self.since.0.saturating_add(length_ms));
+        self.due = (!uneven.is_empty() && now < end).then_some(end);
+        !uneven.is_empty() && self.due.is_none()
+    }
+
+    pub(crate) fn found_nothing(&mut self, now: LogTime, uneven: Extremes) {
+        self.length_ms = match uneven == self.seen {
+            true => (2 * self.length_ms).clamp(BACKOFF_MS, BACKOFF_MS_MAX),
+            false => BACKOFF_MS,
+        };
+        (self.since, self.seen) = (now, uneven);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_that_finds_nothing_is_repeated_ever_more_rarely_while_nothing_changes() {
+        let seen = |full| Extremes::from([(WorkKind::QuerySegment, (Utilization(1), Utilization(full)))]);
+        let mut backoff = BalanceBackoff::default();
+        let mut now = LogTime(5_000);
+        for want_ms in [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 32_000] {
+            assert!(backoff.should_search(now, &seen(2)));
+            backoff.found_nothing(now, seen(2));
+            let end = LogTime(now.0 + want_ms);
+            assert!(!backoff.should_search(LogTime(end.0 - 1), &seen(2)));
+            assert_eq!(backoff.due, Some(end));
+            now = end;
+        }
+        backoff.should_search(now, &seen(2));
+        backoff.found_nothing(now, seen(2));
+        assert!(!backoff.should_search(LogTime(now.0 + BACKOFF_MS - 1), &seen(3)));
+        assert!(
+            backoff.should_search(LogTime(now.0 + BACKOFF_MS), &seen(3)),
+            "something has changed"
+        );
+        assert!(!backoff.should_search(LogTime(now.0 + BACKOFF_MS_MAX), &Extremes::new()));
+        assert_eq!(backoff.due, None, "there is nothing to wait for");
+    }
+}

@@ -1,0 +1,54 @@
+//! A worker's name, zone and capacity, and its utilization of that capacity.
+//!
+//! Capacity is `memory_mb`, or `slots` for index tasks. The defaults are [`MEMORY_MB`] and [`SLOTS`].
+
+use quorate_machine::{LeaseId, Session, WorkKind};
+
+/// The size of a worker that does not name its memory, megabytes.
+const MEMORY_MB: u64 = 16_384;
+/// Index tasks at once of a worker that does not name its slots.
+const SLOTS: u64 = 1;
+
+/// What a worker reported when it opened its session.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct WorkerProfile {
+    pub(crate) session: LeaseId,
+    pub(crate) name: String,
+    pub(crate) zone: String,
+    memory_mb: u64,
+    pub(crate) slots: u64,
+}
+
+impl WorkerProfile {
+    pub(crate) fn of(session: Session) -> Self {
+        let capacity = |unit, without| match session.worker.capacity.get(unit) {
+            None | Some(0) => without,
+            Some(&size) => size,
+        };
+        Self {
+            session: session.id,
+            memory_mb: capacity("memory_mb", MEMORY_MB),
+            slots: capacity("slots", SLOTS),
+            name: session.worker.name,
+            zone: session.worker.zone,
+        }
+    }
+
+    pub(crate) fn size(&self, kind: WorkKind) -> u64 {
+        match kind {
+            WorkKind::IndexTask => self.slots,
+            WorkKind::DataChannel | WorkKind::QueryChannel | WorkKind::QuerySegment => self.memory_mb,
+        }
+    }
+}
+
+/// The weight of a worker's assignments of one kind, divided by its capacity. Only meaningful in comparisons.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Utilization(pub(crate) u64);
+
+impl Utilization {
+    pub(crate) fn of(weight: u64, size: u64) -> Self {
+        let utilization = (u128::from(weight) << 32) / u128::from(size);
+        Self(u64::try_from(utilization).unwrap_or(u64::MAX))
+    }
+}

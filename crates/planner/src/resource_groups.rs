@@ -1,0 +1,49 @@
+//! Finds assignments on workers outside the resource group of their replica, after either has changed groups.
+//!
+//! The scan cycles through the collections, a few at a time, so it needs no record of changes and survives a
+//! leader change. It does not run while there is only one group. [`crate::misplaced`] moves what it finds.
+
+use std::collections::BTreeMap;
+
+use quorate_types::LogTime;
+
+use crate::context::Context;
+use crate::state::PlannerState;
+
+/// Collections that one run looks at.
+const COLLECTIONS: usize = 32;
+/// Between two looks, milliseconds.
+const INTERVAL_MS: u64 = 100;
+
+/// Checks the next few collections, if the scan is due.
+pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
+    if !context.is_grouped() {
+        return;
+    }
+    if context.now < state.group_scan_at {
+        context.due_at(state.group_scan_at);
+        return;
+    }
+    let image = context.image;
+    let mut loads = image.loads_after(state.group_scan_cursor);
+    for load in loads.by_ref().take(COLLECTIONS) {
+        state.group_scan_cursor = load.collection;
+        let replicas = load.replicas.iter();
+        let groups: BTreeMap<_, _> = replicas
+            .map(|replica| (replica.id, &replica.resource_group))
+            .collect();
+        for (worker, replica) in context.serving(load.collection) {
+            let (Some(at), Some(group)) = (context.pool.find(worker), groups.get(&replica)) else {
+                continue;
+            };
+            if !context.is_in(at, group) {
+                context.misplaced.push((at, load.collection));
+            }
+        }
+    }
+    if loads.next().is_none() {
+        state.group_scan_cursor = 0.into();
+    }
+    state.group_scan_at = LogTime(context.now.0.saturating_add(INTERVAL_MS));
+    context.due_at(state.group_scan_at);
+}
