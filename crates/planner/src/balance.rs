@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 
 use quorate_machine::{Work, WorkKind, WorkerId};
 
-use crate::backoff::{Extremes, BalanceBackoff};
-use crate::profile::Utilization;
+use crate::backoff::{BalanceBackoff, Extremes};
 use crate::context::Context;
+use crate::profile::Utilization;
 use crate::state::PlannerState;
 
 /// Workers are even when the fullest is fuller than the others by less than one part in so many.
@@ -92,7 +92,9 @@ fn level(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) ->
                 context.due_at(holding.stays_until);
                 continue;
             }
-            let Some(to) = context.choose(work, 0) else { continue };
+            let Some(to) = context.choose(work, 0) else {
+                continue;
+            };
             if !is_worth(context, work, from, to, holding.weight) {
                 continue;
             }
@@ -151,7 +153,11 @@ mod tests {
             (5, 9, false),
         ];
         for (full, empty, want) in cases {
-            assert_eq!(is_uneven(Utilization(full), Utilization(empty)), want, "{full} and {empty}");
+            assert_eq!(
+                is_uneven(Utilization(full), Utilization(empty)),
+                want,
+                "{full} and {empty}"
+            );
         }
     }
 

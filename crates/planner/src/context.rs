@@ -8,10 +8,10 @@ use quorate_machine::{
 };
 use quorate_types::LogTime;
 
-use crate::workers::{WorkerPool, LiveWorker};
 use crate::limits::Limits;
-use crate::state::{PlannerState, InFlightMove};
 use crate::replica_split::{Candidate, divide};
+use crate::state::{InFlightMove, PlannerState};
+use crate::workers::{LiveWorker, WorkerPool};
 
 /// What the rules of one run share.
 pub(crate) struct Context<'a> {
@@ -218,7 +218,8 @@ impl<'a> Context<'a> {
         let mut serving = BTreeMap::new();
         for (read, (work, holding)) in works.enumerate() {
             if read == few {
-                let served = |worker: &LiveWorker| Some((worker.id, self.image.replica_at(worker.id, collection)?));
+                let served =
+                    |worker: &LiveWorker| Some((worker.id, self.image.replica_at(worker.id, collection)?));
                 return live.iter().filter_map(served).collect();
             }
             let replica = QueryReplicaId(work.parts().1);

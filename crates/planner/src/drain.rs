@@ -6,7 +6,7 @@
 use quorate_machine::{Assignment, WorkKind};
 
 use crate::context::Context;
-use crate::state::{PlannerState, InFlightMove};
+use crate::state::{InFlightMove, PlannerState};
 
 /// Works of one worker that a run looks at.
 const LOOKED_AT_MAX: usize = 1_024;

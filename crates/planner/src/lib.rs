@@ -17,23 +17,23 @@
 
 mod backoff;
 mod balance;
-mod profile;
-mod selection;
-mod misplaced;
-mod workers;
 mod context;
 mod drain;
 mod explain;
 #[cfg(test)]
 mod fixture;
 mod limits;
-mod state;
-mod resource_groups;
+mod maintenance;
+mod misplaced;
 mod placement;
+mod profile;
+mod replica_split;
+mod resource_groups;
 #[cfg(test)]
 mod segments_tests;
-mod replica_split;
-mod maintenance;
+mod selection;
+mod state;
+mod workers;
 
 use quorate_machine::{Command, Image, WorkCommand, WorkKind};
 use quorate_types::LogTime;

@@ -32,7 +32,11 @@ pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<Command> {
 pub(crate) fn step(context: &mut Context<'_>) -> Vec<Command> {
     let chores: Vec<_> = context.image.chores().take(context.limits.steps).collect();
     let all = chores.iter().copied().cycle();
-    let steps = if chores.is_empty() { 0 } else { context.limits.steps };
+    let steps = if chores.is_empty() {
+        0
+    } else {
+        context.limits.steps
+    };
     all.take(steps)
         .map(|chore| Command::Work(WorkCommand::Step(chore)))
         .collect()

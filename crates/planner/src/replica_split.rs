@@ -54,7 +54,11 @@ pub(crate) fn divide(
         allocation.hand_out(0..candidates.len());
     }
     allocation.even_out(candidates);
-    allocation.to.iter().map(|place| Some(replicas[(*place)?])).collect()
+    allocation
+        .to
+        .iter()
+        .map(|place| Some(replicas[(*place)?]))
+        .collect()
 }
 
 struct Allocation {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use quorate_machine::{Image, WorkKind, WorkerId, WorkerKind, WorkerState};
 
-use crate::profile::{WorkerProfile, Utilization};
-use crate::state::{PlannerState, InFlightMove};
+use crate::profile::{Utilization, WorkerProfile};
+use crate::state::{InFlightMove, PlannerState};
 
 /// A worker with a live session, and its load.
 #[derive(Debug, Clone)]
@@ -93,8 +93,14 @@ impl WorkerPool {
                 gone.push((worker.id, worker.loads.iter().map(|load| load.count).sum()));
                 continue;
             };
-            let known = profiles.remove(&worker.id).filter(|profile| profile.session == session);
-            let profile = known.or_else(|| image.session(session).map(|session| Arc::new(WorkerProfile::of(session))));
+            let known = profiles
+                .remove(&worker.id)
+                .filter(|profile| profile.session == session);
+            let profile = known.or_else(|| {
+                image
+                    .session(session)
+                    .map(|session| Arc::new(WorkerProfile::of(session)))
+            });
             let Some(profile) = profile else { continue };
             live.push(LiveWorker::new(&worker, Arc::clone(&profile)));
             state.profiles.insert(worker.id, profile);

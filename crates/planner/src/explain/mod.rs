@@ -4,17 +4,17 @@
 //! not cover past moves.
 
 mod absent;
+mod phrases;
 #[cfg(test)]
 mod tests;
-mod phrases;
 
 use quorate_machine::{Assignment, Holding, Image, Work, WorkKind, WorkerId};
 use quorate_types::{Epoch, LogTime};
 
 use crate::balance::is_worth;
-use crate::selection::Obstacle;
 use crate::context::Context;
 use crate::limits::Limits;
+use crate::selection::Obstacle;
 use crate::state::PlannerState;
 use phrases::{name, nobody_can, seconds};
 
@@ -57,7 +57,10 @@ pub struct Explanation {
 pub fn explain(image: &Image, now: LogTime, works: &[Work]) -> Vec<Explanation> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let mut context = Context::new(image, now, &mut state, &limits);
-    works.iter().map(|work| explain_one(&mut context, *work)).collect()
+    works
+        .iter()
+        .map(|work| explain_one(&mut context, *work))
+        .collect()
 }
 
 /// Why the machine does not give a work to a worker, as far as the worker is the reason.
@@ -134,7 +137,11 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
 
 fn leaving(context: &Context<'_>, holding: &Holding) -> Vec<String> {
     let workers = [holding.holder, holding.next, holding.former];
-    let names: Vec<_> = workers.into_iter().flatten().map(|id| name(context, id)).collect();
+    let names: Vec<_> = workers
+        .into_iter()
+        .flatten()
+        .map(|id| name(context, id))
+        .collect();
     let has = if names.len() == 1 { "has" } else { "have" };
     vec![format!(
         "The assignment is no longer needed; {} {has} not released it yet.",
@@ -204,7 +211,12 @@ fn moving(
     vec![format!("The assignment is moving from {from} to {to}."), how, why]
 }
 
-fn given(context: &mut Context<'_>, work: Work, holding: &Holding, holder: WorkerId) -> (Standing, Vec<String>) {
+fn given(
+    context: &mut Context<'_>,
+    work: Work,
+    holding: &Holding,
+    holder: WorkerId,
+) -> (Standing, Vec<String>) {
     let worker = name(context, holder);
     let Some(at) = context.pool.find(holder) else {
         let gone = format!("It was assigned to {worker}; it will be reassigned.");

@@ -2,8 +2,8 @@
 
 use quorate_machine::{Holding, WorkerId, WorkerKind};
 
-use crate::selection::Obstacle;
 use crate::context::Context;
+use crate::selection::Obstacle;
 
 /// Names that a list has at most.
 const NAMED_MAX: usize = 3;

@@ -191,7 +191,7 @@ fn crates_import_only_what_they_may() {
     for (name, dependencies) in &workspace.ours {
         let allowed = rules
             .get(name.as_str())
-            .unwrap_or_else(|| panic!("{name} has no rule in tests/layers.rs"));
+            .unwrap_or_else(|| panic!("{name} has no rule in tests/layers/crates.rs"));
         for dependency in dependencies
             .iter()
             .filter(|dependency| workspace.ours.contains_key(*dependency))
