@@ -4,12 +4,14 @@
 //! business of [`crate::entry`].
 
 use bytes::Bytes;
-use quorate_types::{ClientId, Epoch, Index};
+use quorate_types::{ClientId, Epoch, Index, NodeId};
 
 use crate::clients::IdleClient;
+use crate::domain::alarm::KvAlarm;
 use crate::domain::data::DataCommand;
 use crate::domain::index::IndexCommand;
 use crate::domain::kv::KvTxn;
+use crate::domain::pending_member::NewMember;
 use crate::domain::query::QueryCommand;
 use crate::domain::root::{ConsistencyLevel, Properties, Schema};
 use crate::domain::session::Worker;
@@ -110,6 +112,27 @@ pub enum Command {
     ReserveTimestamps {
         /// The first millisecond that is not reserved, Unix time.
         until_ms: u64,
+    },
+    /// Raises or clears an alarm of the etcd API.
+    SetKvAlarm {
+        /// The alarm.
+        alarm: KvAlarm,
+        /// True raises it, false clears it.
+        active: bool,
+    },
+    /// Lets a replica join, and reserves its node id.
+    AddPendingMember(NewMember),
+    /// Changes the peer address of a member that has not started.
+    MovePendingMember {
+        /// Its node id.
+        node: NodeId,
+        /// Its new peer address.
+        peer_address: String,
+    },
+    /// Removes a pending member. Only the leader's membership task proposes this, so that it cannot race with a join.
+    RemovePendingMember {
+        /// Its node id.
+        node: NodeId,
     },
     /// Another one, on behalf of one of etcd's users, who is asked for its permission when it is applied.
     By(KvCaller, Box<Command>),
@@ -390,6 +413,10 @@ impl Command {
             | Self::Query(_)
             | Self::Index(_)
             | Self::ReserveTimestamps { .. } => feature::WORK,
+            Self::SetKvAlarm { .. }
+            | Self::AddPendingMember(_)
+            | Self::MovePendingMember { .. }
+            | Self::RemovePendingMember { .. } => feature::ETCD_OPERATIONS,
             Self::KvAuth(_) => feature::KV_AUTH,
             Self::By(_, command) => command.feature_level().max(feature::KV_AUTH),
             Self::Kv(_) | Self::CompactKv { .. } => feature::KV,

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_format::v1::entry::Command as Wire;
 use quorate_format::{envelope, v1};
-use quorate_types::{ClientId, Epoch, Index, LogTime, Revision};
+use quorate_types::{ClientId, Epoch, Index, LogTime, NodeId, Revision};
 
 use crate::clients::IdleClient;
 use crate::command::{
@@ -14,6 +14,8 @@ use crate::command::{
     CreateCollection, CreateDatabase, CreatePartition, DropAlias, DropCollection, DropDatabase,
     DropPartition, OpenSession, RenameCollection, RequestId,
 };
+use crate::domain::alarm::KvAlarm;
+use crate::domain::pending_member::NewMember;
 use crate::domain::root::{ConsistencyLevel, Schema};
 use crate::domain::session::Worker;
 use crate::domain::{data, index, kv, query};
@@ -210,6 +212,18 @@ fn to_wire(command: &Command) -> Wire {
             Wire::ReserveTimestamps(v1::ReserveTimestamps { until_ms })
         }
         Command::KvAuth(change) => Wire::KvAuth(kv::auth_to_wire(change)),
+        Command::SetKvAlarm { alarm, active } => Wire::SetKvAlarm(v1::SetKvAlarm {
+            alarm: Some(alarm.to_format()),
+            active,
+        }),
+        Command::AddPendingMember(new) => Wire::AddPendingMember(new.into_format()),
+        Command::MovePendingMember { node, peer_address } => Wire::MovePendingMember(v1::MovePendingMember {
+            node: node.0,
+            peer_address,
+        }),
+        Command::RemovePendingMember { node } => {
+            Wire::RemovePendingMember(v1::RemovePendingMember { node: node.0 })
+        }
         // Whose it is stands beside it.
         Command::By(_, command) => to_wire(&command),
     }
@@ -326,6 +340,18 @@ fn from_wire(wire: Wire) -> Result<Command, &'static str> {
             Command::ReserveTimestamps { until_ms }
         }
         Wire::KvAuth(change) => Command::KvAuth(kv::auth_from_wire(change).ok_or("a change of users")?),
+        Wire::SetKvAlarm(v1::SetKvAlarm { alarm, active }) => Command::SetKvAlarm {
+            alarm: alarm.and_then(KvAlarm::from_format).ok_or("a kind of alarm")?,
+            active,
+        },
+        Wire::AddPendingMember(new) => Command::AddPendingMember(NewMember::from_format(new)),
+        Wire::MovePendingMember(v1::MovePendingMember { node, peer_address }) => Command::MovePendingMember {
+            node: NodeId(node),
+            peer_address,
+        },
+        Wire::RemovePendingMember(v1::RemovePendingMember { node }) => {
+            Command::RemovePendingMember { node: NodeId(node) }
+        }
     })
 }
 

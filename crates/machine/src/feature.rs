@@ -14,6 +14,7 @@
 //! - 6 (2026-12-22): what a segment weighs for query nodes takes its size into account.
 //! - 7 (2026-12-23): a row that is overwritten again and again stands once for each time in a snapshot, and not twice.
 //! - 8: the result of a transaction holds a bounded amount of rows.
+//! - 9: etcd's alarms; members that are added before they start.
 
 use crate::domain::query;
 use crate::fault::Fault;
@@ -46,8 +47,12 @@ pub(crate) const ROWS_ONCE: u32 = 7;
 
 /// From here on large ranges and previous values are left out of the result of a transaction.
 pub(crate) const BOUNDED_RESULTS: u32 = 8;
+
+/// From here on there are alarms and pending members.
+pub(crate) const ETCD_OPERATIONS: u32 = 9;
+
 /// The highest level that this binary knows.
-pub const FEATURE_LEVEL_MAX: u32 = BOUNDED_RESULTS;
+pub const FEATURE_LEVEL_MAX: u32 = ETCD_OPERATIONS;
 
 /// Stops the replica when an entry is of a level that this binary does not know: it cannot guess what the others decide.
 pub(crate) fn check_known(index: Index, needs: u32, known: u32) -> Result<(), Fault> {

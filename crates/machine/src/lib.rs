@@ -46,6 +46,7 @@ pub use command::{
     CreateCollection, CreateDatabase, CreatePartition, DropAlias, DropCollection, DropDatabase,
     DropPartition, KvAuthChange, OpenSession, RenameCollection, RequestId,
 };
+pub use domain::alarm::{KvAlarm, KvAlarmKind};
 pub use domain::data::{
     AssignedRows, Binlog, BinlogFile, BinlogKind, Channel, ChannelState, ChannelWorker, Checkpoint,
     CompactedSegment, CompleteCompaction, DataCommand, DataReply, DataSize, MovedCheckpoint, SaveBinlogPaths,
@@ -59,6 +60,7 @@ pub use domain::kv::{
     KV_NESTING_MAX, KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvOrder, KvPut, KvRange, KvRanged,
     KvRelation, KvReply, KvResult, KvResultKind, KvTarget, KvTxn, KvTxnResult,
 };
+pub use domain::pending_member::{NewMember, PendingMember};
 pub use domain::query::{
     Balance, DEFAULT_RESOURCE_GROUP, Load, LoadCollection, LoadProgress, LoadedPartitions, Place,
     QueryCommand, QueryReplica, QueryReply, ReleaseCollection, ResourceGroup, Served, ServedSegment,

@@ -11,7 +11,7 @@ use quorate_types::{Index, LogTime, Revision};
 use crate::clients::Admission;
 use crate::command::Command;
 use crate::domain::root::{alias, collection, database, partition};
-use crate::domain::{data, id, index, kv, query, session, timestamp};
+use crate::domain::{alarm, data, id, index, kv, pending_member, query, session, timestamp};
 use crate::entry::{self, Entry};
 use crate::fault::Fault;
 use crate::feature::{self, FEATURE_LEVEL_MAX};
@@ -236,6 +236,7 @@ impl Machine {
 fn decide(txn: &mut Txn<'_>, by: Option<&KvCaller>, command: &Command) -> Outcome {
     if !matches!(command, Command::By(..)) {
         kv::admit(txn, by, command)?;
+        alarm::permit(txn, command)?;
     }
     match command {
         Command::CreateDatabase(command) => database::create(txn, command),
@@ -271,6 +272,12 @@ fn decide(txn: &mut Txn<'_>, by: Option<&KvCaller>, command: &Command) -> Outcom
         Command::Data(command) => data::decide(txn, command).map(Reply::Data),
         Command::Index(command) => index::decide(txn, command).map(Reply::Index),
         Command::ReserveTimestamps { until_ms } => timestamp::reserve(txn, *until_ms),
+        Command::SetKvAlarm { alarm, active } => alarm::set(txn, *alarm, *active),
+        Command::AddPendingMember(new) => pending_member::add(txn, new),
+        Command::MovePendingMember { node, peer_address } => {
+            Ok(pending_member::relocate(txn, *node, peer_address))
+        }
+        Command::RemovePendingMember { node } => Ok(pending_member::remove(txn, *node)),
         Command::By(by, command) => decide(txn, Some(by), command),
     }
 }

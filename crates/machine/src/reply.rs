@@ -1,6 +1,6 @@
 //! What an accepted command answers.
 
-use quorate_types::{Epoch, Revision};
+use quorate_types::{Epoch, NodeId, Revision};
 
 use crate::domain::data::DataReply;
 use crate::domain::index::IndexReply;
@@ -96,5 +96,13 @@ pub enum Reply {
     /// The revision of etcd's keyspace, which a change of users and roles does not move.
     KvAuthChanged {
         revision: Revision,
+    },
+    KvAlarmSet {
+        was_active: bool,
+    },
+    PendingMemberChanged {
+        node: NodeId,
+        /// It was pending before the command.
+        existed: bool,
     },
 }

@@ -55,6 +55,8 @@ impl ResourceKind {
             | TableTag::SessionWorker
             | TableTag::Work
             | TableTag::FreeWork
+            | TableTag::KvAlarms
+            | TableTag::PendingMember
             | TableTag::Worker
             | TableTag::Chore
             | TableTag::TimestampBound

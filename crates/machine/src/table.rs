@@ -46,10 +46,12 @@ pub(crate) enum TableTag {
     Index = 30,
     SegmentIndex = 31,
     DroppedSegment = 35,
+    KvAlarms = 36,
+    PendingMember = 37,
 }
 
 impl TableTag {
-    pub(crate) const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 32] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -80,6 +82,8 @@ impl TableTag {
         Self::DroppedSegment,
         Self::Index,
         Self::SegmentIndex,
+        Self::KvAlarms,
+        Self::PendingMember,
     ];
 
     /// The table of a key.

@@ -317,6 +317,7 @@ fn reason(refusal: &Refusal) -> v1::Reason {
         | Refusal::KvLeaseNotFound { .. }
         | Refusal::KvLeaseExists { .. }
         | Refusal::KvLeaseLimit
+        | Refusal::KvAlarm { .. }
         | Refusal::KvAuth { .. } => Reason::Unspecified,
     }
 }

@@ -80,6 +80,10 @@ pub const KV_ROLES_PER_USER_MAX: usize = 1_000;
 pub const KV_PERMISSIONS_PER_ROLE_MAX: usize = 10_000;
 /// Bytes of the keys in the permissions of one role: they are one row, which has to fit into messages and snapshots.
 pub const KV_PERMISSION_BYTES_PER_ROLE_MAX: usize = 1_048_576;
+/// Alarms of the etcd API that are active at once.
+pub const KV_ALARMS_MAX: usize = 64;
+/// Members that were added and have not joined yet.
+pub const PENDING_MEMBERS_MAX: usize = 16;
 /// Works that one command takes back from a worker that is gone: what applying it may take.
 pub const RECLAIMED_PER_COMMAND_MAX: usize = 512;
 /// Objects that one step of a chore goes through.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_format::v1;
 use quorate_format::v1::answer::Outcome as Wire;
-use quorate_types::{Epoch, Revision};
+use quorate_types::{Epoch, NodeId, Revision};
 
 use crate::domain::root::Shard;
 use crate::domain::{data, index, kv, query};
@@ -86,6 +86,13 @@ fn reply_to_wire(reply: Reply) -> Wire {
         Reply::KvLeaseGranted { revision } => Wire::KvLeaseGranted(counted(revision.0)),
         Reply::KvLeaseRevoked { revision } => Wire::KvLeaseRevoked(counted(revision.0)),
         Reply::KvAuthChanged { revision } => Wire::KvAuthChanged(counted(revision.0)),
+        Reply::KvAlarmSet { was_active } => Wire::KvAlarmSet(v1::KvAlarmSet { was_active }),
+        Reply::PendingMemberChanged { node, existed } => {
+            Wire::PendingMemberChanged(v1::PendingMemberChanged {
+                node: node.0,
+                existed,
+            })
+        }
     }
 }
 
@@ -135,6 +142,13 @@ fn reply_from_wire(wire: Wire) -> Option<Reply> {
         Wire::KvLeaseRevoked(v1::Counted { count }) => Reply::KvLeaseRevoked {
             revision: Revision(count),
         },
+        Wire::KvAlarmSet(v1::KvAlarmSet { was_active }) => Reply::KvAlarmSet { was_active },
+        Wire::PendingMemberChanged(v1::PendingMemberChanged { node, existed }) => {
+            Reply::PendingMemberChanged {
+                node: NodeId(node),
+                existed,
+            }
+        }
         Wire::KvAuthChanged(v1::Counted { count }) => Reply::KvAuthChanged {
             revision: Revision(count),
         },

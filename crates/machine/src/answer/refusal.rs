@@ -3,6 +3,7 @@
 use quorate_format::v1::{self, RefusalCode as Code};
 use quorate_types::{ClientId, Epoch, LogTime};
 
+use crate::domain::alarm::KvAlarmKind;
 use crate::domain::data::SegmentState;
 use crate::entry::client_bytes;
 use crate::object_id::{CollectionId, LeaseId, QueryReplicaId, SegmentId, WorkerId};
@@ -167,6 +168,10 @@ pub(super) fn refusal_to_wire(refusal: Refusal) -> v1::Refusal {
         Refusal::KvLeaseNotFound { lease } => numbered(Code::KvLeaseNotFound, lease.cast_unsigned(), 0),
         Refusal::KvLeaseExists { lease } => numbered(Code::KvLeaseExists, lease.cast_unsigned(), 0),
         Refusal::KvLeaseLimit => of(Code::KvLeaseLimit),
+        Refusal::KvAlarm { kind } => v1::Refusal {
+            rule: kind.number(),
+            ..of(Code::KvAlarm)
+        },
         Refusal::KvAuth { rule } => v1::Refusal {
             rule: rule.number(),
             ..of(Code::KvAuth)
@@ -353,6 +358,9 @@ pub(super) fn refusal_from_wire(wire: v1::Refusal) -> Option<Refusal> {
             lease: number.cast_signed(),
         },
         Code::KvLeaseLimit => Refusal::KvLeaseLimit,
+        Code::KvAlarm => Refusal::KvAlarm {
+            kind: KvAlarmKind::from_number(rule)?,
+        },
         Code::KvAuth => Refusal::KvAuth {
             rule: KvAuthRule::from_number(rule)?,
         },

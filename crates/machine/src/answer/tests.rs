@@ -78,6 +78,11 @@ fn replies() -> Vec<Reply> {
         Reply::KvAuthChanged {
             revision: Revision(9),
         },
+        Reply::KvAlarmSet { was_active: true },
+        Reply::PendingMemberChanged {
+            node: quorate_types::NodeId(7),
+            existed: true,
+        },
         Reply::TimestampsReserved {
             from_ms: 7,
             until_ms: 9,
@@ -265,6 +270,9 @@ fn refusals() -> Vec<Refusal> {
         Refusal::KvLeaseNotFound { lease: -7 },
         Refusal::KvLeaseExists { lease: -7 },
         Refusal::KvLeaseLimit,
+        Refusal::KvAlarm {
+            kind: crate::KvAlarmKind::Corrupt,
+        },
     ];
     for kind in NameKind::ALL {
         all.extend(NameRule::ALL.iter().map(|rule| Refusal::InvalidName {

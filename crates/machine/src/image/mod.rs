@@ -8,6 +8,7 @@ mod catalog;
 mod data;
 mod index;
 mod kv;
+mod operations;
 mod query;
 mod sessions;
 mod work;

@@ -76,6 +76,7 @@ impl Refusal {
             | Self::KvLeaseNotFound { .. }
             | Self::KvLeaseExists { .. }
             | Self::KvLeaseLimit
+            | Self::KvAlarm { .. }
             | Self::KvAuth { .. } => 0,
         }
     }

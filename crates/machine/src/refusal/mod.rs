@@ -19,6 +19,7 @@ use quorate_types::limits::{
 };
 use quorate_types::{ClientId, Epoch, LogTime};
 
+use crate::domain::alarm::KvAlarmKind;
 use crate::domain::data::SegmentState;
 use crate::object_id::{CollectionId, LeaseId, QueryReplicaId, SegmentId, WorkerId};
 
@@ -249,6 +250,8 @@ pub enum Refusal {
 
     #[error("there are {KV_LEASES_MAX} leases, which is the limit; revoke some first")]
     KvLeaseLimit,
+    #[error("the {kind} alarm is active; clear it with `etcdctl alarm disarm`")]
+    KvAlarm { kind: KvAlarmKind },
 
     #[error("{rule}")]
     KvAuth { rule: KvAuthRule },

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use quorate_machine::{
-    Command, CreateCollection, DataType, DefaultValue, FEATURE_LEVEL_MAX, Field, KvOp, KvPut, KvRange, KvTxn,
-    Machine, RequestId, Schema,
+    Command, CreateCollection, DataType, DefaultValue, FEATURE_LEVEL_MAX, Field, KvAlarm, KvAlarmKind, KvOp,
+    KvPut, KvRange, KvTxn, Machine, NewMember, RequestId, Schema,
 };
-use quorate_types::{ClientId, Index};
+use quorate_types::{ClientId, Index, NodeId};
 
 use super::{hex, path};
 use crate::laws::generate::{Step, entries, log};
@@ -56,7 +56,7 @@ fn steps() -> Vec<Step> {
         steps.extend(log().new_tree(&mut runner).unwrap().current());
     }
     // Before random commands can turn authentication on.
-    steps.splice(1..1, results_around_the_bound());
+    steps.splice(1..1, results_around_the_bound().into_iter().chain(operations()));
     steps
 }
 
@@ -107,6 +107,51 @@ fn results_around_the_bound() -> Vec<Step> {
         command,
     };
     commands.map(step).into()
+}
+
+/// Writes under each alarm, and a pending member's life.
+fn operations() -> Vec<Step> {
+    let alarm = |kind, active| Command::SetKvAlarm {
+        alarm: KvAlarm { kind, member: 1 },
+        active,
+    };
+    let add = |peer_address: &str| {
+        Command::AddPendingMember(NewMember {
+            name: "d".into(),
+            peer_address: peer_address.into(),
+            promote: true,
+        })
+    };
+    let grant = || Command::GrantKvLease { lease: 77, ttl_s: 5 };
+    let revoke = || Command::RevokeKvLease { lease: 77 };
+    let commands = [
+        grant(),
+        alarm(KvAlarmKind::NoSpace, true),
+        alarm(KvAlarmKind::Corrupt, true),
+        revoke(),
+        alarm(KvAlarmKind::Corrupt, false),
+        revoke(),
+        grant(),
+        alarm(KvAlarmKind::NoSpace, false),
+        add("d:1"),
+        add("d:1"),
+        add("d:2"),
+        Command::MovePendingMember {
+            node: NodeId(6),
+            peer_address: "d:3".into(),
+        },
+        Command::RemovePendingMember { node: NodeId(7) },
+    ];
+    let step = |(command, sequence)| Step {
+        stamp_ms: 1,
+        request: Some(RequestId {
+            client: ClientId(9),
+            sequence,
+            floor: 4,
+        }),
+        command,
+    };
+    commands.into_iter().zip(4..).map(step).collect()
 }
 
 fn every_type() -> Command {

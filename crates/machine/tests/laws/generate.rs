@@ -7,13 +7,13 @@ use quorate_machine::{
     BuiltIndex, Chore, ChoreKind, CloseSession, CollectionId, Command, CompactedSegment, CompleteCompaction,
     ConsistencyLevel, CreateAlias, CreateCollection, CreateDatabase, CreateIndex, CreatePartition,
     DataCommand, DataType, DropAlias, DropCollection, DropDatabase, DropIndex, DropPartition,
-    FEATURE_LEVEL_MAX, Field, IdleClient, IndexCommand, IndexId, IndexType, LeaseId, LoadCollection,
-    MovedCheckpoint, OpenSession, PartitionId, Properties, QueryCommand, QueryReplicaId, ReleaseCollection,
-    RenameCollection, RequestId, Said, SaveBinlogPaths, SavedSegment, Schema, SegmentId, SegmentState,
-    TransferNode, TransferReplicas, WantedRows, Work, WorkCommand, WorkMove, WorkReport, Worker, WorkerId,
-    WorkerKind,
+    FEATURE_LEVEL_MAX, Field, IdleClient, IndexCommand, IndexId, IndexType, KvAlarm, KvAlarmKind, LeaseId,
+    LoadCollection, MovedCheckpoint, NewMember, OpenSession, PartitionId, Properties, QueryCommand,
+    QueryReplicaId, ReleaseCollection, RenameCollection, RequestId, Said, SaveBinlogPaths, SavedSegment,
+    Schema, SegmentId, SegmentState, TransferNode, TransferReplicas, WantedRows, Work, WorkCommand, WorkMove,
+    WorkReport, Worker, WorkerId, WorkerKind,
 };
-use quorate_types::{ClientId, Epoch, LogTime};
+use quorate_types::{ClientId, Epoch, LogTime, NodeId};
 
 use super::generate_kv::{by_somebody, kv_auth_command, kv_command, kv_lease_command};
 
@@ -433,6 +433,29 @@ fn session_command() -> impl Strategy<Value = Command> {
         1 => (0u64..3).prop_map(|count| Command::AllocId(AllocId { count })),
         1 => (0..=FEATURE_LEVEL_MAX).prop_map(|level| Command::RaiseFeatureLevel { level }),
         1 => (0u64..1_000).prop_map(|until_ms| Command::ReserveTimestamps { until_ms }),
+        2 => operator_command(),
+    ]
+}
+
+fn operator_command() -> impl Strategy<Value = Command> {
+    let kind = prop::sample::select(KvAlarmKind::ALL);
+    prop_oneof![
+        (kind, 0u64..2, prop::bool::weighted(0.2)).prop_map(|(kind, member, active)| Command::SetKvAlarm {
+            alarm: KvAlarm { kind, member },
+            active,
+        }),
+        ("d?", "[de]:1", any::<bool>()).prop_map(|(name, peer_address, promote)| {
+            Command::AddPendingMember(NewMember {
+                name,
+                peer_address,
+                promote,
+            })
+        }),
+        (6u64..12, "[de]:1").prop_map(|(node, peer_address)| Command::MovePendingMember {
+            node: NodeId(node),
+            peer_address,
+        }),
+        (6u64..12).prop_map(|node| Command::RemovePendingMember { node: NodeId(node) }),
     ]
 }
 

@@ -60,7 +60,7 @@ fn random_logs_have_every_command_accepted_and_most_refused() {
         }
     }
     let accepted = seen.iter().filter(|(_, accepted)| *accepted).count();
-    assert_eq!((accepted, seen.len() - accepted >= 17), (31, true), "{seen:?}");
+    assert_eq!((accepted, seen.len() - accepted >= 17), (35, true), "{seen:?}");
 }
 
 /// A log that breaks a law becomes a test with a name; it is not kept as a seed.

@@ -386,6 +386,59 @@ fn timestamps() {
 }
 
 #[test]
+fn alarms_and_pending_members() {
+    let answer = |outcome| Answer {
+        outcome: Some(outcome),
+    };
+    let alarm = v1::KvAlarm { kind: 2, member: 7 };
+    let set = v1::SetKvAlarm {
+        alarm: Some(alarm),
+        active: true,
+    };
+    pin(
+        &entry(Command::SetKvAlarm(set)),
+        "0108e8071001ca02080a04080210071001",
+    );
+    pin(&v1::KvAlarmsRow { alarms: vec![alarm] }, "010a0408021007");
+    pin(
+        &answer(Outcome::KvAlarmSet(v1::KvAlarmSet { was_active: true })),
+        "01ca02020801",
+    );
+
+    let row = v1::PendingMemberRow {
+        name: "d".into(),
+        peer_address: "d:1".into(),
+        promote: true,
+    };
+    pin(&row, "010a01641203643a311801");
+    pin(
+        &entry(Command::AddPendingMember(row)),
+        "0108e8071001d2020a0a01641203643a311801",
+    );
+    let moved = v1::MovePendingMember {
+        node: 6,
+        peer_address: "d:1".into(),
+    };
+    pin(
+        &entry(Command::MovePendingMember(moved)),
+        "0108e8071001da020708061203643a31",
+    );
+    let removed = v1::RemovePendingMember { node: 6 };
+    pin(
+        &entry(Command::RemovePendingMember(removed)),
+        "0108e8071001e202020806",
+    );
+    let changed = v1::PendingMemberChanged {
+        node: 6,
+        existed: true,
+    };
+    pin(
+        &answer(Outcome::PendingMemberChanged(changed)),
+        "01d2020408061001",
+    );
+}
+
+#[test]
 fn answers() {
     let pin = |outcome, want| {
         pin(
