@@ -143,16 +143,6 @@ impl Parts {
             Arc::clone(&inner.metrics),
         );
         work.spawn(proposer_task.run(stop()));
-        let (member_changes, members_task) = MembersTask::new(
-            me,
-            raft.clone(),
-            Arc::clone(board),
-            leadership.clone(),
-            proposer.clone(),
-            transfers.clone(),
-            peers.network(),
-        );
-        work.spawn(members_task.run(stop()));
         let voucher = Voucher::new(me, raft.clone(), Arc::clone(&inner.store));
         let (barrier, barrier_task) = Barrier::new(
             me,
@@ -169,6 +159,19 @@ impl Parts {
             ),
         );
         work.spawn(barrier_task.run(stop()));
+        let members_task = MembersTask {
+            me,
+            raft: raft.clone(),
+            board: Arc::clone(board),
+            leadership: leadership.clone(),
+            proposer: proposer.clone(),
+            barrier: barrier.clone(),
+            published: published.clone(),
+            transfers: transfers.clone(),
+            network: peers.network(),
+        };
+        let (member_changes, changing) = members_task.start(stop());
+        work.spawn(changing);
         let leases = Arc::new(LeaseKeeper::new(
             inner.config.orphan_grace,
             inner.metrics.orphans(),

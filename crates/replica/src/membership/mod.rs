@@ -3,14 +3,16 @@
 //! Promises:
 //! - A replica joins as a learner under a node id that no replica ever had before, and votes only once it has caught up. A
 //!   directory that was wiped is a new replica: it never acts under the id that the old one had.
+//! - While authentication is on, a replica joins only with the name and peer address of a member, or after root has added it.
 //! - One change at a time, and each change of voters is one joint change: at every moment of it, whatever was committed is
 //!   on a majority of whoever can elect. A change that a leader did not finish is finished by the next one. Where no reachable voter
 //!   stays, one learner is promoted in a change of its own, so that it can take over from the leader.
 //! - A change that could leave the cluster without a majority is refused before anything is written, with the reason.
 //!
-//! What may be done is decided in [`plan`] and [`relocation`]; [`task`] does it, on the leader; [`removed`] tells a replica that it
+//! What may be done is decided in [`plan`], [`pending`] and [`relocation`]; [`task`] does it, on the leader; [`removed`] tells a replica that it
 //! is no member any more. Left out on purpose: IP addresses behind a member's names, which are resolved at each dial.
 
+mod pending;
 pub(crate) mod plan;
 pub(crate) mod relocation;
 pub(crate) mod removed;
@@ -51,6 +53,18 @@ impl Applicant {
             ..self.0.clone()
         }
     }
+}
+
+/// Why a replica did not become a learner. The replica logs this text while it waits.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum JoinError {
+    #[error(
+        "authentication is on, so root must add this replica; run `quorate member add {name} --peer-address \
+         {peer_address} --user root`"
+    )]
+    NotAdded { name: MemberName, peer_address: String },
+    #[error(transparent)]
+    Member(#[from] MemberError),
 }
 
 /// A membership change. Promotions and removals are applied together, in one joint-consensus change.

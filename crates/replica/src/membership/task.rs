@@ -12,19 +12,23 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use quorate_host::Network;
-use quorate_machine::{AllocId, Command, Reply};
+use quorate_machine::{AllocId, Command, Image, Reply};
 use quorate_types::{Member, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::pending::{self, Progress};
 use super::plan::{self, Admission, Step, View};
-use super::{Applicant, MemberChange, MemberError, Relocation, relocation};
+use super::{Applicant, JoinError, MemberChange, MemberError, Relocation, relocation};
+use crate::barrier::Barrier;
 use crate::failover::transfer::Transfers;
 use crate::leadership::Leadership;
 use crate::liveness::board::Board;
 use crate::proposer::Proposer;
+use crate::published::Published;
 use crate::raft::types::{Raft, TypeConfig};
+use crate::unavailable::Unavailable;
 
 /// Requests that wait at once; more are told to come again.
 const REQUESTS_MAX: usize = 16;
@@ -33,10 +37,10 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks at what is left to do.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-type Done<T> = oneshot::Sender<Result<T, MemberError>>;
+type Done<T, E = MemberError> = oneshot::Sender<Result<T, E>>;
 
 enum Request {
-    Admit(Applicant, Done<NodeId>),
+    Admit(Applicant, Done<NodeId, JoinError>),
     Change(MemberChange, Done<()>),
 }
 
@@ -46,7 +50,7 @@ pub(crate) struct Members(mpsc::Sender<Request>);
 
 impl Members {
     /// Makes the applicant a learner and gives its node id, once that is committed.
-    pub(crate) async fn admit(&self, applicant: Applicant) -> Result<NodeId, MemberError> {
+    pub(crate) async fn admit(&self, applicant: Applicant) -> Result<NodeId, JoinError> {
         self.ask(|done| Request::Admit(applicant, done)).await
     }
 
@@ -55,59 +59,45 @@ impl Members {
         self.ask(|done| Request::Change(change, done)).await
     }
 
-    async fn ask<T>(&self, request: impl FnOnce(Done<T>) -> Request) -> Result<T, MemberError> {
+    async fn ask<T, E: From<MemberError>>(
+        &self,
+        request: impl FnOnce(Done<T, E>) -> Request,
+    ) -> Result<T, E> {
         let (done, outcome) = oneshot::channel();
         match self.0.try_send(request(done)) {
-            Ok(()) => outcome.await.unwrap_or(Err(MemberError::Stopped)),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(MemberError::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(MemberError::Stopped),
+            Ok(()) => outcome.await.map_err(|_| MemberError::Stopped)?,
+            Err(mpsc::error::TrySendError::Full(_)) => Err(MemberError::Busy.into()),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(MemberError::Stopped.into()),
         }
     }
 }
 
-/// The task.
+/// Applies membership changes, one at a time.
 pub(crate) struct MembersTask {
-    me: NodeId,
-    raft: Raft,
-    board: Arc<Board>,
-    leadership: watch::Receiver<Leadership>,
-    proposer: Proposer,
-    transfers: Transfers,
-    network: Arc<dyn Network>,
-    requests: mpsc::Receiver<Request>,
+    pub(crate) me: NodeId,
+    pub(crate) raft: Raft,
+    pub(crate) board: Arc<Board>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) proposer: Proposer,
+    pub(crate) barrier: Barrier,
+    pub(crate) published: Published,
+    pub(crate) transfers: Transfers,
+    pub(crate) network: Arc<dyn Network>,
 }
 
 impl MembersTask {
-    pub(crate) fn new(
-        me: NodeId,
-        raft: Raft,
-        board: Arc<Board>,
-        leadership: watch::Receiver<Leadership>,
-        proposer: Proposer,
-        transfers: Transfers,
-        network: Arc<dyn Network>,
-    ) -> (Members, Self) {
+    /// Returns the handle, and the future that serves it until `stop`.
+    pub(crate) fn start(self, stop: CancellationToken) -> (Members, impl Future<Output = ()>) {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-        let task = Self {
-            me,
-            raft,
-            board,
-            leadership,
-            proposer,
-            transfers,
-            network,
-            requests,
-        };
-        (Members(sender), task)
+        (Members(sender), self.run(requests, stop))
     }
 
-    /// Serves requests, and looks after what is unfinished, until `stop`.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
+    async fn run(self, mut requests: mpsc::Receiver<Request>, stop: CancellationToken) {
         let mut looks = interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let request = tokio::select! {
-                Some(request) = self.requests.recv() => Some(request),
+                Some(request) = requests.recv() => Some(request),
                 _ = looks.tick() => None,
                 () = stop.cancelled() => return,
             };
@@ -132,17 +122,30 @@ impl MembersTask {
         self.leadership.borrow().serving
     }
 
-    async fn admit(&self, applicant: &Applicant) -> Result<NodeId, MemberError> {
+    async fn admit(&self, applicant: &Applicant) -> Result<NodeId, JoinError> {
         self.finish().await?;
         let view = self.view()?;
         let after = match plan::admit(&view, applicant)? {
             Admission::Member(node) => return Ok(node),
             Admission::Admit { after } => after,
         };
+        let reserved = {
+            let state = self.current_state().await?;
+            pending::authorize(
+                &view,
+                &state.pending_members(),
+                applicant,
+                state.kv_auth().is_on(),
+            )?
+        };
         if !after.is_empty() {
+            self.withdraw(&view, &after).await?;
             self.write(ChangeMembers::RemoveNodes(after)).await?;
         }
-        let node = self.new_id(&view).await?;
+        let node = match reserved {
+            Some(node) => node,
+            None => self.new_id(&view).await?,
+        };
         let member = applicant.member(node);
         self.write(ChangeMembers::AddNodes(BTreeMap::from([(node, member.clone())])))
             .await?;
@@ -157,7 +160,7 @@ impl MembersTask {
         }
         let view = self.view()?;
         match plan::change(&view, wish)? {
-            Step::Nothing => Ok(()),
+            Step::Nothing => self.withdraw(&view, &wish.remove).await,
             Step::HandOver { to } => {
                 if !view.voters.contains(&to) {
                     tracing::info!(member = %names(&view, &BTreeSet::from([to])), "promoting the next leader");
@@ -167,6 +170,7 @@ impl MembersTask {
                 Err(self.hand_over(Some(to)).await)
             }
             Step::Change { voters, forget } => {
+                self.withdraw(&view, &wish.remove).await?;
                 tracing::info!(from = %names(&view, &view.voters), to = %names(&view, &voters), "changing the voters");
                 if voters != view.voters {
                     self.write(ChangeMembers::ReplaceAllVoters(voters.clone()))
@@ -178,6 +182,35 @@ impl MembersTask {
                 tracing::info!(voters = %names(&view, &voters), "membership changed");
                 Ok(())
             }
+        }
+    }
+
+    /// The state behind a read barrier: a deposed leader must not admit a replica by an old one.
+    async fn current_state(&self) -> Result<Image, MemberError> {
+        let passed = self.barrier.pass(Instant::now() + CHANGE_TIMEOUT).await;
+        let passage = passed.map_err(|_| MemberError::NotLeader)?;
+        Ok(self.published.image_with(passage.index))
+    }
+
+    /// Removes the pending members among `leaving`.
+    async fn withdraw(&self, view: &View, leaving: &BTreeSet<NodeId>) -> Result<(), MemberError> {
+        let pending = self.published.image().pending_members();
+        for node in pending::withdrawn(view, &pending, leaving) {
+            self.remove_pending(node).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_pending(&self, node: NodeId) -> Result<(), MemberError> {
+        let command = Command::RemovePendingMember { node };
+        match self
+            .proposer
+            .propose(&command, None, Instant::now() + CHANGE_TIMEOUT)
+            .await
+        {
+            Ok(_) => Ok(()),
+            Err(Unavailable::NotLeader { .. }) => Err(MemberError::NotLeader),
+            Err(_) => Err(MemberError::OutcomeUnknown),
         }
     }
 
@@ -214,16 +247,22 @@ impl MembersTask {
         if !self.serves() {
             return;
         }
-        let done = match self.finish().await {
-            Ok(()) => match self.view().map(|view| plan::successor(&view)) {
-                Ok(Some(wish)) => self.change(&wish).await,
-                Ok(None) => Ok(()),
-                Err(error) => Err(error),
-            },
-            Err(error) => Err(error),
-        };
-        if let Err(error) = done {
+        if let Err(error) = self.advance().await {
             tracing::debug!(%error, "could not complete a pending membership change; retrying");
+        }
+    }
+
+    async fn advance(&self) -> Result<(), MemberError> {
+        self.finish().await?;
+        let view = self.view()?;
+        if let Some(replacement) = plan::successor(&view) {
+            return self.change(&replacement).await;
+        }
+        let pending = self.published.image().pending_members();
+        match pending::progress(&view, &pending) {
+            Some(Progress::Promote(promotion)) => self.change(&promotion).await,
+            Some(Progress::Complete(node)) => self.remove_pending(node).await,
+            None => Ok(()),
         }
     }
 

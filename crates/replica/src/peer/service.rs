@@ -27,7 +27,7 @@ use crate::forward::members::lead_change;
 use crate::forward::serve;
 use crate::group::Group;
 use crate::liveness::board::{Board, OpenConnection};
-use crate::membership::MemberError;
+use crate::membership::{JoinError, MemberError};
 use crate::raft::membership::name_of;
 use crate::raft::types::{Raft, TypeConfig, Vote};
 
@@ -230,7 +230,9 @@ impl Peer for PeerService {
         use wire::join_response::Result as Joined;
         let result = match group.members.admit(applicant).await {
             Ok(node) => Joined::Node(node.0),
-            Err(MemberError::NotLeader) => Joined::Leader(group.leader_peer_address().unwrap_or_default()),
+            Err(JoinError::Member(MemberError::NotLeader)) => {
+                Joined::Leader(group.leader_peer_address().unwrap_or_default())
+            }
             Err(refused) => Joined::Refused(refused.to_string()),
         };
         Ok(Response::new(wire::JoinResponse { result: Some(result) }))

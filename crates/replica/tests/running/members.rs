@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::harness::{Group, PATIENCE, soon};
-use quorate_replica::machine::{AllocId, Command};
+use quorate_replica::machine::{AllocId, Command, NewMember, Reply};
 use quorate_replica::{MemberChange, MemberError};
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, sleep, timeout};
@@ -176,4 +176,55 @@ async fn without_a_majority_a_change_waits_and_then_says_why() {
     assert!(Instant::now() >= deadline, "somebody might have led again");
     let known = replica.decided_members().await.unwrap();
     assert_eq!(known.len(), 3, "nothing was decided");
+}
+
+#[tokio::test]
+async fn a_member_added_before_it_starts_survives_a_leader_change() {
+    let mut group = Group::started(3).await;
+    let leader = group.leader().await;
+    let mut reserved = Vec::new();
+    for (name, promote) in [("r3", true), ("r4", false), ("r5", true)] {
+        let command = Command::AddPendingMember(NewMember {
+            name: name.to_owned(),
+            peer_address: String::new(),
+            promote,
+        });
+        let (outcome, _) = group
+            .replica(leader)
+            .propose_anywhere(command, soon())
+            .await
+            .unwrap();
+        let Ok(Reply::PendingMemberChanged { node, existed: false }) = outcome else {
+            panic!("{outcome:?}");
+        };
+        reserved.push(node);
+    }
+    group.crash(leader);
+    group.start(leader).await;
+
+    let replica = group.replica(leader).clone();
+    timeout(PATIENCE, replica.ready()).await.unwrap().unwrap();
+    let removal = change(&[], &reserved[2..], false);
+    replica.change_members_anywhere(&removal, soon()).await.unwrap();
+    for node in &reserved[..2] {
+        let index = group.join().await;
+        assert_eq!(joined(&group, index).await, *node);
+    }
+    let completed = async {
+        while !replica
+            .read_anywhere(soon())
+            .await
+            .unwrap()
+            .pending_members()
+            .is_empty()
+        {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(PATIENCE, completed)
+        .await
+        .expect("no member stays pending");
+    let members = replica.decided_members().await.unwrap();
+    assert!(ids(&members, true).contains(&reserved[0]), "{members:?}");
+    assert_eq!(ids(&members, false), BTreeSet::from([reserved[1]]));
 }
