@@ -14,7 +14,7 @@ mod record;
 mod write;
 
 pub use read::RestoreError;
-pub(crate) use read::{Trust, read};
+pub(crate) use read::{Records, Trust, read};
 pub(crate) use write::write;
 
 /// Bytes of keys and values after which a record is full.

@@ -10,7 +10,7 @@ use quorate_format::v1::snapshot_record::Record;
 use quorate_types::{ClientId, Index, LogTime, Revision};
 
 use super::parts::Parts;
-use super::record::{Sum, change_from_format};
+use super::record::{Sum, change_from_format, row_from_format};
 use crate::audit::{self, Damage};
 use crate::clients::Clients;
 use crate::feature::{self, FEATURE_LEVEL_MAX};
@@ -90,10 +90,23 @@ pub(crate) fn read<E>(
     records: impl Iterator<Item = Result<Bytes, E>>,
     trust: Trust,
 ) -> Result<State, RestoreError<E>> {
-    let mut reader = Reader::default();
-    let mut parts = Parts::default();
+    let mut read = Records::default();
     for record in records {
-        let mut bytes = record.map_err(RestoreError::Source)?;
+        read.push::<E>(record.map_err(RestoreError::Source)?)?;
+    }
+    read.finish(trust)
+}
+
+/// Takes the records of a snapshot one at a time.
+#[derive(Default)]
+pub(crate) struct Records {
+    reader: Reader,
+    parts: Parts,
+}
+
+impl Records {
+    pub(crate) fn push<E>(&mut self, mut bytes: Bytes) -> Result<(), RestoreError<E>> {
+        let Self { reader, parts } = self;
         let place = reader.sum.records;
         let malformed = |what| RestoreError::Malformed { record: place, what };
         if reader.trailer.is_some() {
@@ -112,7 +125,7 @@ pub(crate) fn read<E>(
         let mut record = open(&bytes)?;
         if let Record::Part(part) = &record {
             let Some(whole) = parts.add(part) else {
-                continue;
+                return Ok(());
             };
             bytes = whole;
             record = open(&bytes)?;
@@ -124,8 +137,12 @@ pub(crate) fn read<E>(
         if !is_trailer {
             reader.sum.add(&bytes);
         }
+        Ok(())
     }
-    reader.finish(trust)
+
+    pub(crate) fn finish<E>(self, trust: Trust) -> Result<State, RestoreError<E>> {
+        self.reader.finish(trust)
+    }
 }
 
 /// What was read so far.
@@ -286,7 +303,9 @@ impl Reader {
         Ok(())
     }
 
-    fn finish<E>(self, trust: Trust) -> Result<State, RestoreError<E>> {
+    fn finish<E>(mut self, trust: Trust) -> Result<State, RestoreError<E>> {
+        // Before the index of versions is built, which is when memory peaks.
+        self.user.latest.clear();
         let records = self.sum.records;
         let (Some(header), Some(trailer)) = (self.header, self.trailer) else {
             return Err(RestoreError::Cut { records });
@@ -370,7 +389,7 @@ impl<S: Shelf> Space<S> {
             if !ascends {
                 return Err("a key that is out of order");
             }
-            self.rows.put(stored.key, |_| row.into());
+            self.rows.put(Bytes::copy_from_slice(&stored.key), |_| row_from_format(row));
         }
         Ok(())
     }

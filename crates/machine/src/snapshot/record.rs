@@ -7,7 +7,7 @@ use quorate_format::v1;
 use quorate_types::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::keyspace::Change;
+use crate::keyspace::{Change, Row};
 
 /// Counts and sums up records. The trailer has what the writer saw; the reader must have seen the same.
 #[derive(Default)]
@@ -58,10 +58,16 @@ pub(super) fn change_to_format(
     }
 }
 
+/// Copies the value: a slice would keep its whole record in memory for as long as the row lives.
+pub(super) fn row_from_format(mut row: v1::Row) -> Row {
+    row.value = Bytes::copy_from_slice(&row.value);
+    row.into()
+}
+
 pub(super) fn change_from_format(change: v1::StoredChange) -> Change {
     Change {
-        key: change.key,
-        before: change.before.map(|row| Arc::new(row.into())),
-        after: change.after.map(|row| Arc::new(row.into())),
+        key: Bytes::copy_from_slice(&change.key),
+        before: change.before.map(|row| Arc::new(row_from_format(row))),
+        after: change.after.map(|row| Arc::new(row_from_format(row))),
     }
 }

@@ -18,7 +18,7 @@ use crate::clients::Clients;
 use crate::digest;
 use crate::entry::client_bytes;
 use crate::feature;
-use crate::keyspace::{HistoryIter, Keyspace, KeyspaceTag, Row, Shelf};
+use crate::keyspace::{ChangeSet, HistoryIter, Keyspace, KeyspaceTag, Row, Shelf};
 use crate::state::State;
 
 /// The records of a state.
@@ -29,7 +29,7 @@ pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<>
         let sets = Changes {
             sets: space.changes,
             told: (state.head.feature_level >= feature::ROWS_ONCE).then_some(space.floor),
-            batch: Vec::new().into_iter(),
+            current: None,
         };
         changes.push_back((space.tag, sets.peekable()));
         keyspaces.push(v1::SnapshotKeyspace {
@@ -320,7 +320,8 @@ struct Changes {
     sets: HistoryIter,
     /// The first one's revision, when later ones may refer to earlier ones.
     told: Option<Revision>,
-    batch: std::vec::IntoIter<v1::StoredChange>,
+    /// The set that is being written, and the index of its next change.
+    current: Option<(Arc<ChangeSet>, usize)>,
 }
 
 impl Iterator for Changes {
@@ -328,15 +329,13 @@ impl Iterator for Changes {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(change) = self.batch.next() {
-                return Some(change);
+            if let Some((set, next)) = &mut self.current
+                && let Some(change) = set.changes.get(*next)
+            {
+                *next += 1;
+                return Some(change_to_format(set.revision, change, self.told));
             }
-            let set = self.sets.next()?;
-            let changes = set.changes.iter();
-            let stored: Vec<_> = changes
-                .map(|change| change_to_format(set.revision, change, self.told))
-                .collect();
-            self.batch = stored.into_iter();
+            self.current = Some((self.sets.next()?, 0));
         }
     }
 }

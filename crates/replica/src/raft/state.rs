@@ -13,7 +13,7 @@ use std::sync::Arc;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use quorate_machine::{DecodedEntry, Image, Machine};
+use quorate_machine::{DecodedEntry, Image, RestoreError, Restorer};
 use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
 use quorate_types::Index;
 use tokio::sync::watch;
@@ -25,7 +25,7 @@ use super::types::{self, Applied, Entry, LogId, SnapshotMeta, StoredMembership, 
 use crate::digests::Digests;
 use crate::failover::Reign;
 use crate::fault::{Fault, Faults, chain};
-use crate::published::Published;
+use crate::published::{Published, blocking};
 
 /// Entries that are applied before an image is published. A restart applies many thousands; readers need not see each.
 const BATCH_MAX: usize = 1_024;
@@ -162,15 +162,13 @@ impl StateMachine {
         meta: &SnapshotMeta,
         mut reader: Box<dyn SnapshotReader>,
     ) -> Result<(), Fault> {
-        let mut records = Vec::new();
-        while let Some(more) = reader.next().await.map_err(Fault::Store)? {
-            records.extend(more);
+        let invalid = |error: RestoreError<std::convert::Infallible>| Fault::Snapshot { why: chain(&error) };
+        let mut restorer = Restorer::default();
+        while let Some(records) = reader.next().await.map_err(Fault::Store)? {
+            blocking(|| records.into_iter().try_for_each(|record| restorer.push(record))).map_err(invalid)?;
         }
-        let records = records.into_iter().map(Ok::<_, std::convert::Infallible>);
-        let restore =
-            |machine: &mut Machine| Machine::restore_own(records).map(|restored| *machine = restored);
-        let restored = self.published.change_at_length(restore);
-        restored.map_err(|error| Fault::Snapshot { why: chain(&error) })?;
+        let restored = blocking(|| restorer.finish()).map_err(invalid)?;
+        self.published.change_at_length(|machine| *machine = restored);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.gathered = Gathered::default();
