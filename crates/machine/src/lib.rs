@@ -76,7 +76,7 @@ pub use feature::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
 pub use image::{Counts, Image};
 pub use keyspace::{Change, ChangeSet, Compacted, HistoryIter, Row};
 pub use lease::Lease;
-pub use machine::{Applied, DecodedEntry, Machine};
+pub use machine::{Applied, DecodedEntry, Machine, Restorer};
 pub use object_id::{
     CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
 };
@@ -89,8 +89,8 @@ pub use reply::{Outcome, Reply};
 pub use resource::{Resource, ResourceKind};
 pub use snapshot::RestoreError;
 pub use user::{
-    KV_ROOT, KvAccess, KvAuth, KvCaller, KvGrant, KvHash, KvLease, KvLeaseNews, KvLeases, KvNeed, KvPassword,
-    KvPasswordKind, KvPermission, KvSecret, KvUser,
+    KV_ROOT, KvAccess, KvAuth, KvCaller, KvCost, KvGrant, KvHash, KvLease, KvLeaseNews, KvLeases, KvNeed,
+    KvPassword, KvPasswordKind, KvPermission, KvSecret, KvUser,
 };
 pub use work::{
     Assignment, BuiltIndex, Chore, ChoreKind, FreeWork, Holding, Said, ShardLeadership, Work, WorkCommand,

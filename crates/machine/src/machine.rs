@@ -3,6 +3,7 @@
 //! Promises: an entry is decided once, by one function of one domain; a refusal leaves nothing behind but the position, the
 //! log time and, for a numbered request, the answer; after a [`Fault`] the state is what it was before the entry.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -65,6 +66,29 @@ impl DecodedEntry {
     }
 }
 
+/// Does what [`Machine::restore_own`] does, one record at a time, so that the snapshot need not be in memory beside the state.
+#[derive(Default)]
+pub struct Restorer(Box<snapshot::Records>);
+
+impl Restorer {
+    /// Takes the next record.
+    ///
+    /// # Errors
+    /// As [`Machine::restore_own`].
+    pub fn push(&mut self, record: Bytes) -> Result<(), RestoreError<Infallible>> {
+        self.0.push(record)
+    }
+
+    /// Returns the machine after the last record.
+    ///
+    /// # Errors
+    /// As [`Machine::restore_own`].
+    pub fn finish(self) -> Result<Machine, RestoreError<Infallible>> {
+        let state = self.0.finish(Trust::Writer)?;
+        Ok(Machine { state })
+    }
+}
+
 fn is_bulk(command: &Command) -> bool {
     match command {
         Command::Kv(txn) => txn.scans(),
@@ -119,6 +143,18 @@ impl Machine {
         self.check_next(index)?;
         self.state.position = Some(index);
         Ok(())
+    }
+
+    /// Whether compacted history of etcd's keys is still in memory; see [`Self::free_compacted`].
+    #[must_use]
+    pub fn has_compacted(&self) -> bool {
+        self.state.user.has_compacted()
+    }
+
+    /// Frees up to `changes_max` compacted changes. The owner of the machine calls this between entries, at its own pace: no result,
+    /// digest or snapshot depends on it. Returns the finished change sets, because dropping a large one takes long.
+    pub fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
+        self.state.user.free_compacted(changes_max)
     }
 
     /// The present state, for readers and watchers. It costs the same whatever the size.

@@ -9,7 +9,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use quorate_machine::{FEATURE_LEVEL_FIRST, Image, Machine};
@@ -19,6 +20,11 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::block_in_place;
 
 use crate::space::{Gauged, KvSpace};
+
+/// Compacted changes that are freed while the machine is locked: about a millisecond of work.
+const FREE_STEP_CHANGES: usize = 1_024;
+/// Between two such steps, so that entries are applied meanwhile.
+const FREE_PAUSE: Duration = Duration::from_millis(1);
 
 /// Where entries are applied and everybody reads; cheap to clone.
 #[derive(Clone)]
@@ -62,6 +68,46 @@ impl Drop for Waiter<'_> {
     }
 }
 
+/// Runs long work after moving the other tasks of this thread to another one, if the runtime has one.
+pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => block_in_place(work),
+        _ => work(),
+    }
+}
+
+/// Frees compacted history in steps, until none is left or the replica is gone.
+async fn free_compacted(applied: Weak<Applied>) {
+    loop {
+        tokio::time::sleep(FREE_PAUSE).await;
+        if !applied
+            .upgrade()
+            .is_some_and(|applied| blocking(|| applied.free_step()))
+        {
+            return;
+        }
+    }
+}
+
+impl Applied {
+    /// Returns whether more is left.
+    fn free_step(&self) -> bool {
+        let mut machine = match self.machine.try_lock() {
+            Ok(machine) => machine,
+            Err(TryLockError::WouldBlock) => return true,
+            Err(TryLockError::Poisoned(_)) => return false,
+        };
+        let finished = machine.free_compacted(FREE_STEP_CHANGES);
+        // The cached image would keep everything in memory. It is replaced and not cleared, because a long change relies on it.
+        let is_cached = self.taken.load().is_some();
+        let old = is_cached.then(|| self.taken.swap(Some(Arc::new(machine.image()))));
+        let has_more = machine.has_compacted();
+        drop(machine);
+        drop((finished, old));
+        has_more
+    }
+}
+
 impl Published {
     pub(crate) fn new(machine: Machine) -> Self {
         let image = machine.image();
@@ -102,17 +148,19 @@ impl Published {
     /// Makes a change that can take seconds, and publishes it. Heartbeats and votes must not wait for it: other tasks move to another
     /// thread, and readers use the image from before instead of blocking their threads on the machine.
     pub(crate) fn change_at_length<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
-        let work = || {
+        blocking(|| {
             drop(self.image());
-            let changed = change(&mut self.machine());
+            let mut machine = self.machine();
+            let was_freeing = machine.has_compacted();
+            let changed = change(&mut machine);
+            if machine.has_compacted() && !was_freeing {
+                tokio::spawn(free_compacted(Arc::downgrade(&self.applied)));
+            }
+            drop(machine);
             // Here, because freeing that image can take as long as the change.
             self.publish();
             changed
-        };
-        match Handle::current().runtime_flavor() {
-            RuntimeFlavor::MultiThread => block_in_place(work),
-            _ => work(),
-        }
+        })
     }
 
     /// Has readers see what was applied. Watchers learn of it by [`Self::announce`], which comes after the answers.
@@ -252,7 +300,7 @@ impl Published {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use quorate_machine::Machine;
+    use quorate_machine::{Command, FEATURE_LEVEL_MAX, KvOp, KvPut, KvTxn, Machine};
 
     use super::*;
 
@@ -271,6 +319,49 @@ mod tests {
         let seen_meanwhile = tokio::spawn(async move { apply() }).await.expect("no panic");
         assert_eq!(seen_meanwhile, Ok(None));
         assert_eq!(published.image().position(), Some(Index(0)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn compacted_history_is_freed_in_steps_without_further_entries() {
+        let put = KvOp::Put(KvPut {
+            key: "key".into(),
+            ..KvPut::default()
+        });
+        let write = Command::Kv(KvTxn {
+            success: vec![put],
+            ..KvTxn::default()
+        });
+        // More than the history keeps for watchers after a compaction.
+        let writes = 5 * FREE_STEP_CHANGES;
+        let raise = Command::RaiseFeatureLevel {
+            level: FEATURE_LEVEL_MAX,
+        };
+        let compact = Command::CompactKv {
+            revision: writes as u64,
+        };
+        let commands = [&raise]
+            .into_iter()
+            .chain(std::iter::repeat_n(&write, writes))
+            .chain([&compact]);
+        let published = Published::new(Machine::genesis());
+        let mut oldest = Weak::new();
+        for (index, command) in (0..).zip(commands) {
+            let applied =
+                published.change_at_length(|machine| machine.apply(Index(index), &command.encode(0, None)));
+            assert!(applied.expect("the next entry").outcome.is_ok());
+            if index == 1 {
+                let mut history = published.image().kv_history(Revision(2)).expect("not compacted");
+                oldest = Arc::downgrade(&history.next().expect("a change"));
+            }
+        }
+        let digest = published.image().digest();
+        assert!(oldest.upgrade().is_some());
+        tokio::time::sleep(2 * FREE_PAUSE).await;
+        assert!(published.machine().has_compacted());
+        tokio::time::sleep(100 * FREE_PAUSE).await;
+        assert!(!published.machine().has_compacted());
+        assert!(oldest.upgrade().is_none(), "the cached image does not hold it");
+        assert_eq!(published.image().digest(), digest);
     }
 
     #[tokio::test]

@@ -223,6 +223,26 @@ impl Replica {
         command: Command,
         deadline: Instant,
     ) -> Result<(Outcome, Index), Unavailable> {
+        let group = self.group()?;
+        let (outcome, index) = group.forwarder.propose(&command, deadline).await?;
+        // While an image exists, each write copies what it changes, so small results take none.
+        if !matches!(&outcome, Ok(quorate_machine::Reply::Kv(reply)) if reply.rows_omitted) {
+            return Ok((outcome, index));
+        }
+        let whole = group.published.image_with(index).complete(&command, outcome);
+        Ok((whole.ok_or(Unavailable::OutcomeUnknown)?, index))
+    }
+
+    /// Like [`Self::propose_anywhere`], but a large result of an etcd transaction comes without its rows. The
+    /// caller builds them with [`Image::complete`] when it has the memory.
+    ///
+    /// # Errors
+    /// As [`Self::propose_anywhere`].
+    pub async fn propose_anywhere_bounded(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<(Outcome, Index), Unavailable> {
         self.group()?.forwarder.propose(&command, deadline).await
     }
 

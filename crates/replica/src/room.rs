@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use quorate_types::limits::{COMMAND_BYTES_MAX, PROPOSAL_BYTES_IN_FLIGHT_MAX, PROPOSALS_IN_FLIGHT_MAX};
+use quorate_types::limits::{PROPOSAL_BYTES_IN_FLIGHT_MAX, PROPOSAL_BYTES_MAX, PROPOSALS_IN_FLIGHT_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::unavailable::Unavailable;
@@ -37,7 +37,7 @@ impl Room {
     /// A place for one more proposal of `bytes`, held until its outcome is known.
     pub(crate) fn admit(&self, bytes: usize) -> Result<Place, Unavailable> {
         let too_large = Unavailable::TooLarge { bytes };
-        if bytes > COMMAND_BYTES_MAX {
+        if bytes > PROPOSAL_BYTES_MAX {
             return Err(too_large);
         }
         let bytes = u32::try_from(bytes).map_err(|_| too_large)?;
@@ -64,8 +64,8 @@ mod tests {
             ("many small ones", 1, PROPOSALS_IN_FLIGHT_MAX),
             (
                 "few large ones",
-                COMMAND_BYTES_MAX,
-                PROPOSAL_BYTES_IN_FLIGHT_MAX / COMMAND_BYTES_MAX,
+                PROPOSAL_BYTES_MAX,
+                PROPOSAL_BYTES_IN_FLIGHT_MAX / PROPOSAL_BYTES_MAX,
             ),
         ];
         for (name, bytes, fit) in cases {
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn what_no_log_takes_is_too_large() {
-        let bytes = COMMAND_BYTES_MAX + 1;
+        let bytes = PROPOSAL_BYTES_MAX + 1;
         let refused = Room::new("tests").admit(bytes).map(|_| ());
         assert_eq!(refused, Err(Unavailable::TooLarge { bytes }));
     }

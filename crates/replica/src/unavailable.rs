@@ -1,7 +1,7 @@
 //! Why a call did not get the cluster's answer, and whether its command can have been executed.
 
 use quorate_types::Term;
-use quorate_types::limits::COMMAND_BYTES_MAX;
+use quorate_types::limits::PROPOSAL_BYTES_MAX;
 
 use crate::leadership::{Leader, Leadership};
 
@@ -31,7 +31,7 @@ pub enum Unavailable {
         what: &'static str,
     },
     /// The command is too large for any replica. Nothing was executed.
-    #[error("the command has {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed")]
+    #[error("the command has {bytes} bytes; at most {PROPOSAL_BYTES_MAX} are allowed")]
     TooLarge {
         /// Its encoded size.
         bytes: usize,

@@ -9,8 +9,10 @@ pub const GROUP_SIZES: [usize; 3] = [1, 3, 5];
 /// Voters at most: each write waits for a majority of them.
 pub const VOTERS_MAX: usize = 7;
 
-/// Largest command in the log, bytes, encoded. etcd's default request limit.
+/// Largest command of the coordinator API, bytes, encoded. Also etcd's default request limit.
 pub const COMMAND_BYTES_MAX: usize = 1_572_864;
+/// Largest command in the log, bytes, encoded: an etcd request at the highest `max_request_bytes`, and its envelope.
+pub const PROPOSAL_BYTES_MAX: usize = 11 * 1024 * 1024;
 /// Largest gRPC message that clients may send, bytes: a command and its envelope.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 65_536;
 /// Largest gRPC message between replicas, bytes: several commands travel in one.
@@ -211,7 +213,7 @@ mod tests {
 
     // Limits lean on one another; a change of one must not break its neighbour.
     const _: () = assert!(COMMAND_BYTES_MAX < APPEND_BYTES_MAX);
-    const _: () = assert!(APPEND_BYTES_MAX + COMMAND_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
+    const _: () = assert!(APPEND_BYTES_MAX + PROPOSAL_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
     const _: () = assert!(PAGE_ROWS_DEFAULT <= PAGE_ROWS_MAX);
     const _: () = assert!(SHARDS_MAX <= PHYSICAL_CHANNELS);
     const _: () = assert!(COMMAND_BYTES_MAX < WATCH_HISTORY_BYTES);

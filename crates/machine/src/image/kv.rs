@@ -11,7 +11,7 @@ use crate::domain::kv::{self, KvRange, KvRanged, KvReply, KvTxn};
 use crate::keyspace::{ChangeSet, Compacted};
 use crate::refusal::{KvAuthRule, Refusal};
 use crate::reply::{Outcome, Reply};
-use crate::user::{KvAuth, KvCaller, KvHash, KvLease, KvLeases, KvNeed};
+use crate::user::{KvAuth, KvCaller, KvCost, KvHash, KvLease, KvLeases, KvNeed};
 
 impl Image {
     /// Answers a range, at the present or at an older revision.
@@ -28,6 +28,38 @@ impl Image {
     /// A refusal when a range's revision is compacted or a future one.
     pub fn kv_read_txn(&self, txn: &KvTxn) -> Result<KvReply, Refusal> {
         kv::read(&self.state.user, txn)
+    }
+
+    /// Whether a range is sure to visit at most `keys_max` keys. Visits no more than that to find out.
+    #[must_use]
+    pub fn kv_range_is_short(&self, range: &KvRange, keys_max: usize) -> bool {
+        self.state.user.visit_range(range, keys_max).is_some()
+    }
+
+    /// The same for a transaction that only reads.
+    #[must_use]
+    pub fn kv_txn_is_short(&self, txn: &KvTxn, keys_max: usize) -> bool {
+        self.state.user.visit_txn(txn, keys_max).is_some()
+    }
+
+    /// The size of what [`Self::kv_range`] would return. Scans the range, and allocates nothing for its rows.
+    #[must_use]
+    pub fn kv_range_cost(&self, range: &KvRange) -> KvCost {
+        self.state.user.range_cost(range)
+    }
+
+    /// The same for [`Self::kv_read_txn`].
+    #[must_use]
+    pub fn kv_txn_cost(&self, txn: &KvTxn) -> KvCost {
+        self.state.user.txn_cost(txn, 0)
+    }
+
+    /// The same for [`Self::complete`], for a transaction that was applied at `revision`. It is an estimate: each operation saw a
+    /// state between the one before the transaction and the one after it.
+    #[must_use]
+    pub fn kv_applied_txn_cost(&self, txn: &KvTxn, revision: Revision) -> KvCost {
+        let at = |revision| self.state.user.txn_cost(txn, revision);
+        at(revision.0.saturating_sub(1)).max(at(revision.0))
     }
 
     /// The outcome of `command` with the rows that were [too large to cache](KvReply::rows_omitted). `None` when this state has not

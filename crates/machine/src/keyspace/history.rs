@@ -4,7 +4,7 @@
 //! forces it, at the same entry on every replica, because the limits count what is applied and nothing else. What is
 //! trimmed is bounded by [`WATCH_HISTORY_CHANGES`] and [`WATCH_HISTORY_BYTES`]; the newest set stays even if it alone is
 //! above them, so that a watcher which is up to date never finds its next change compacted. etcd's history is not trimmed
-//! but forgotten, when a client says so.
+//! but compacted: its floor rises at once, and the sets below it are removed later.
 
 use std::fmt;
 use std::sync::Arc;
@@ -105,8 +105,36 @@ impl History {
     pub(crate) fn all(&self) -> HistoryIter {
         HistoryIter {
             sets: self.sets.clone(),
-            next: 0,
+            next: self.floor.0,
         }
+    }
+
+    /// The sets from `from` up to, and not including, `until`.
+    pub(crate) fn between(
+        &self,
+        from: Revision,
+        until: Revision,
+    ) -> impl DoubleEndedIterator<Item = &Arc<ChangeSet>> {
+        let sets = (from < until).then(|| self.sets.range(from.0..until.0));
+        sets.into_iter().flatten().map(|(_, set)| set)
+    }
+
+    /// The oldest set, if it lies below the floor.
+    pub(crate) fn oldest_compacted(&self) -> Option<&Arc<ChangeSet>> {
+        let (revision, set) = self.sets.get_min()?;
+        (*revision < self.floor.0).then_some(set)
+    }
+
+    /// Raises the floor past sets that have so many changes and bytes, and leaves them in memory.
+    pub(super) fn raise_floor(&mut self, floor: Revision, changes: usize, bytes: usize) {
+        self.floor = floor;
+        self.changes -= changes;
+        self.bytes -= bytes;
+    }
+
+    /// Removes a set that lies below the floor.
+    pub(super) fn remove_compacted(&mut self, revision: Revision) {
+        self.sets.remove(&revision.0);
     }
 
     fn add(&mut self, set: Arc<ChangeSet>) {
@@ -115,16 +143,14 @@ impl History {
         self.sets.insert(set.revision.0, set);
     }
 
-    /// Drops the sets below `floor`, and gives them; the floor never falls.
-    pub(super) fn forget(&mut self, floor: Revision) -> Vec<Arc<ChangeSet>> {
-        let mut dropped = Vec::new();
+    /// Drops the sets below `floor`; the floor never falls.
+    pub(super) fn forget(&mut self, floor: Revision) {
         while let Some(&(oldest, _)) = self.sets.get_min()
             && oldest < floor.0
         {
-            dropped.extend(self.remove(oldest));
+            self.remove(oldest);
         }
         self.floor = self.floor.max(floor);
-        dropped
     }
 
     fn drop_oldest(&mut self) {
@@ -135,11 +161,11 @@ impl History {
         self.floor = Revision(oldest).next();
     }
 
-    fn remove(&mut self, revision: u64) -> Option<Arc<ChangeSet>> {
-        let set = self.sets.remove(&revision)?;
-        self.changes -= set.changes.len();
-        self.bytes -= set.bytes();
-        Some(set)
+    fn remove(&mut self, revision: u64) {
+        if let Some(set) = self.sets.remove(&revision) {
+            self.changes -= set.changes.len();
+            self.bytes -= set.bytes();
+        }
     }
 }
 

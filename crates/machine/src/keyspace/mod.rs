@@ -239,9 +239,19 @@ impl<S: Shelf> Keyspace<S> {
         Some(set)
     }
 
-    /// Drops the changes below `floor`, and gives them.
-    pub(crate) fn forget(&mut self, floor: Revision) -> Vec<Arc<ChangeSet>> {
-        self.history.forget(floor)
+    /// Drops the changes below `floor`.
+    pub(crate) fn forget(&mut self, floor: Revision) {
+        self.history.forget(floor);
+    }
+
+    /// Raises the floor of the history past sets that have so many changes and bytes, and leaves them in memory.
+    pub(crate) fn raise_floor(&mut self, floor: Revision, changes: usize, bytes: usize) {
+        self.history.raise_floor(floor, changes, bytes);
+    }
+
+    /// Removes a set that lies below the floor.
+    pub(crate) fn remove_compacted(&mut self, revision: Revision) {
+        self.history.remove_compacted(revision);
     }
 
     /// The digest, from scratch.

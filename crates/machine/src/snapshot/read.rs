@@ -389,7 +389,8 @@ impl<S: Shelf> Space<S> {
             if !ascends {
                 return Err("a key that is out of order");
             }
-            self.rows.put(Bytes::copy_from_slice(&stored.key), |_| row_from_format(row));
+            self.rows
+                .put(Bytes::copy_from_slice(&stored.key), |_| row_from_format(row));
         }
         Ok(())
     }

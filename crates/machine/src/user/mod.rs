@@ -10,6 +10,8 @@
 //! compactions costs each write the same.
 
 mod auth;
+mod compaction;
+mod cost;
 mod hash;
 mod lease;
 mod range;
@@ -24,6 +26,7 @@ use quorate_types::Revision;
 
 use crate::keyspace::{Change, ChangeSet, Compacted, History, Keyspace, KeyspaceTag, Row, Whole, Written};
 use crate::refusal::Refusal;
+use compaction::Compaction;
 use lease::Leases;
 use tail::Tail;
 use versions::{Versions, taken_by_key};
@@ -34,6 +37,7 @@ pub use auth::{
 };
 pub use lease::{KvGrant, KvLease, KvLeaseNews, KvLeases};
 
+pub use cost::KvCost;
 pub use hash::KvHash;
 pub(crate) use range::Overlay;
 
@@ -55,6 +59,7 @@ pub(crate) struct User {
     auth: Arc<KvAuth>,
     /// What the history has lost last.
     tail: Tail,
+    compaction: Compaction,
 }
 
 impl User {
@@ -68,6 +73,7 @@ impl User {
             leases: Leases::new(),
             auth: Arc::new(KvAuth::new()),
             tail: Tail::default(),
+            compaction: Compaction::default(),
         }
     }
 
@@ -80,12 +86,13 @@ impl User {
         (leases_revision, leases): (Revision, Whole),
         (auth_revision, auth): (Revision, Whole),
     ) -> Option<Self> {
-        let mut versions = Versions::default();
+        let (mut versions, mut compaction) = (Versions::default(), Compaction::default());
         for (key, row) in &rows {
             versions.keep(key.clone(), row.mod_revision, Some(Arc::clone(row)));
         }
         // In their order: a transaction may delete a key and put it again, and the last write stands.
         for set in history.all() {
+            compaction.record(&set);
             for change in &set.changes {
                 if let Some(before) = &change.before {
                     versions.keep(change.key.clone(), before.mod_revision, Some(Arc::clone(before)));
@@ -101,6 +108,7 @@ impl User {
             versions,
             changes: Vec::new(),
             tail: Tail::default(),
+            compaction,
         })
     }
 
@@ -236,7 +244,9 @@ impl User {
     /// Ends the transaction that is going on. `None` when it changed nothing.
     pub(crate) fn close(&mut self) -> Option<Arc<ChangeSet>> {
         let changes = std::mem::take(&mut self.changes);
-        self.rows.close(changes)
+        let set = self.rows.close(changes)?;
+        self.compaction.record(&set);
+        Some(set)
     }
 
     /// The leases, as rows.
@@ -296,32 +306,6 @@ impl User {
     /// Whether leases and keys fit together, from scratch.
     pub(crate) fn leases_fit(&self) -> bool {
         self.leases.fit(self.rows.rows())
-    }
-
-    /// Forgets what was overwritten or deleted up to `revision`, which becomes the oldest that can be read.
-    pub(crate) fn compact(&mut self, revision: u64) -> Result<(), Refusal> {
-        if revision <= self.compacted().0 {
-            let floor = self.compacted().0;
-            return Err(Refusal::KvCompacted { floor });
-        }
-        if revision > self.rows.revision().0 {
-            return Err(Refusal::KvFutureRevision { revision });
-        }
-        let dropped = self.rows.forget(Revision(revision).next());
-        for set in &dropped {
-            for change in &set.changes {
-                // What the same transaction wrote before is no version of its own: the last write stands in its place.
-                if let Some(before) = &change.before
-                    && before.mod_revision < set.revision
-                {
-                    self.versions.forget(&change.key, before.mod_revision);
-                }
-                // A deletion hides nothing any more, unless the key was put again behind it.
-                self.versions.forget_deletion(&change.key, set.revision);
-            }
-        }
-        self.tail.take(&dropped);
-        Ok(())
     }
 
     /// Versions that are kept, for tests and for who wants to know the memory.

@@ -65,22 +65,31 @@ impl User {
     }
 }
 
-fn pick<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> KvRanged {
-    let mut ranged = KvRanged::default();
-    let limit = match range.limit {
+fn limit(range: &KvRange) -> usize {
+    match range.limit {
         0 => usize::MAX,
         limit => usize::try_from(limit).unwrap_or(usize::MAX),
-    };
+    }
+}
+
+/// How many wanted rows are collected, in the order of keys, before they are sorted and cut.
+pub(super) fn fetched_max(range: &KvRange) -> usize {
     let is_bounded = range.min_mod_revision != 0
         || range.max_mod_revision != 0
         || range.min_create_revision != 0
         || range.max_create_revision != 0;
-    // etcd fetches one row more than the limit unless an order or bounds are asked for; so what is only ordered by, without
-    // a direction, orders the first rows by key.
-    let fetched_max = match range.order {
-        KvOrder::None if !is_bounded => limit.saturating_add(1),
-        _ => usize::MAX,
-    };
+    let is_in_key_order = range.target == KvTarget::Key && range.order != KvOrder::Descend;
+    // etcd fetches one row more than the limit unless an order or bounds are asked for; so a target without a direction sorts
+    // only the first rows by key.
+    match is_in_key_order || (range.order == KvOrder::None && !is_bounded) {
+        true => limit(range).saturating_add(1),
+        false => usize::MAX,
+    }
+}
+
+fn pick<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> KvRanged {
+    let mut ranged = KvRanged::default();
+    let (limit, fetched_max) = (limit(range), fetched_max(range));
     for (key, row) in rows {
         ranged.count += 1;
         if range.count_only || ranged.rows.len() == fetched_max || !is_wanted(range, row) {
@@ -91,7 +100,7 @@ fn pick<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>
             row: Arc::clone(row),
         });
     }
-    if range.order != KvOrder::None || range.target != KvTarget::Key {
+    if range.order == KvOrder::Descend || range.target != KvTarget::Key {
         let descending = range.order == KvOrder::Descend;
         ranged.rows.sort_by(|one, other| {
             let order = compare(range.target, one, other);
@@ -99,19 +108,22 @@ fn pick<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>
         });
     }
     ranged.more = ranged.rows.len() > limit;
-    ranged.rows.truncate(limit);
+    if ranged.more {
+        ranged.rows.truncate(limit);
+        ranged.rows.shrink_to_fit();
+    }
     if range.keys_only {
         for row in &mut ranged.rows {
             row.row = Arc::new(Row {
                 value: Bytes::new(),
-                ..(*row.row).clone()
+                ..*row.row
             });
         }
     }
     ranged
 }
 
-fn is_wanted(range: &KvRange, row: &Row) -> bool {
+pub(super) fn is_wanted(range: &KvRange, row: &Row) -> bool {
     let within = |revision: u64, min: u64, max: u64| revision >= min && (max == 0 || revision <= max);
     within(row.mod_revision.0, range.min_mod_revision, range.max_mod_revision)
         && within(

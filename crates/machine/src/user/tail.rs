@@ -25,16 +25,17 @@ pub(super) struct Tail {
 
 impl Tail {
     /// Takes what a compaction has dropped, ascending.
-    pub(super) fn take(&mut self, dropped: &[Arc<ChangeSet>]) {
-        // There may be millions, and only the last of them can stay.
-        let from = dropped.len().saturating_sub(SETS_MAX);
-        if from > 0 {
-            *self = Self::default();
-        }
-        for set in &dropped[from..] {
-            self.bytes += set.bytes();
+    pub(super) fn take<'a>(&mut self, dropped: impl DoubleEndedIterator<Item = &'a Arc<ChangeSet>>) {
+        // There may be millions, and only the newest can stay. The first one over a limit evicts all older sets below.
+        let mut added_bytes = 0;
+        for set in dropped.rev().take(SETS_MAX) {
+            added_bytes += set.bytes();
             self.sets.insert(set.revision.0, Arc::clone(set));
+            if added_bytes > BYTES_MAX {
+                break;
+            }
         }
+        self.bytes += added_bytes;
         while self.sets.len() > SETS_MAX || self.bytes > BYTES_MAX {
             let Some(Revision(oldest)) = self.first() else {
                 break;
@@ -82,29 +83,29 @@ mod tests {
     fn the_newest_stay_over_several_compactions() {
         let mut tail = Tail::default();
         assert_eq!((tail.first(), held(&tail)), (None, vec![]));
-        tail.take(&sets(2..5, 1));
-        tail.take(&[]);
-        tail.take(&sets(5..7, 1));
+        tail.take(sets(2..5, 1).iter());
+        tail.take([].iter());
+        tail.take(sets(5..7, 1).iter());
         assert_eq!(
             (tail.first(), held(&tail)),
             (Some(Revision(2)), vec![2, 3, 4, 5, 6])
         );
         assert_eq!(tail.since(Revision(6)).count(), 1);
         let last = 6 + SETS_MAX as u64;
-        tail.take(&sets(7..=last, 1));
+        tail.take(sets(7..=last, 1).iter());
         assert_eq!((tail.first(), held(&tail).len()), (Some(Revision(7)), SETS_MAX));
-        tail.take(&sets(last + 1..=last + 1, 1));
+        tail.take(sets(last + 1..=last + 1, 1).iter());
         assert_eq!((tail.first(), tail.bytes), (Some(Revision(8)), SETS_MAX));
-        tail.take(&sets(last + 2..last + 9_999, 1));
+        tail.take(sets(last + 2..last + 9_999, 1).iter());
         assert_eq!(held(&tail).len(), SETS_MAX);
     }
 
     #[test]
     fn few_large_sets_are_bounded_too() {
         let mut tail = Tail::default();
-        tail.take(&sets(2..12, BYTES_MAX / 4));
+        tail.take(sets(2..12, BYTES_MAX / 4).iter());
         assert_eq!(held(&tail), [8, 9, 10, 11]);
-        tail.take(&sets(12..13, BYTES_MAX + 1));
+        tail.take(sets(12..13, BYTES_MAX + 1).iter());
         assert_eq!((held(&tail), tail.bytes), (vec![], 0));
     }
 }

@@ -1,7 +1,7 @@
 //! The keyspace and its versions, read at every revision.
 
 use super::*;
-use crate::domain::kv::KvRange;
+use crate::domain::kv::{KvOrder, KvRange};
 
 fn put(user: &mut User, key: &'static str, value: &'static str) {
     let written = Written {
@@ -100,10 +100,12 @@ fn a_compaction_keeps_its_revision_and_what_is_newer() {
     }
     let mut user = story();
     assert!(user.compact(7).is_ok());
+    user.free_compacted(usize::MAX);
     assert_eq!(user.versions(), 2);
     delete(&mut user, "a");
     delete(&mut user, "b");
     assert!(user.compact(9).is_ok());
+    user.free_compacted(usize::MAX);
     assert_eq!(
         (user.versions(), user.bytes(), at(&user, 9)),
         (0, 0, String::new())
@@ -150,6 +152,7 @@ fn a_key_may_change_twice_in_one_revision() {
         assert_eq!(at(&user, 10), "a=4@1 c=7@2");
     }
     assert!(user.compact(10).is_ok());
+    user.free_compacted(usize::MAX);
     assert_eq!(user.versions(), 2);
 }
 
@@ -174,10 +177,100 @@ fn a_restored_keyspace_reads_the_same() {
             assert!(user.compact(compacted).is_ok());
         }
         let restored = restored(&user);
+        user.free_compacted(usize::MAX);
         assert_eq!(restored.versions, user.versions, "compacted at {compacted}");
         assert_eq!(restored.rows.digest(), user.rows.digest());
         assert_eq!(restored.compacted(), user.compacted());
     }
+}
+
+#[test]
+fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
+    let mut user = User::new();
+    for revision in 2..600_u64 {
+        // Sets that span checkpoints and steps, with keys that are deleted and put again in one of them.
+        for number in 0..if revision % 97 == 0 { 1_500 } else { 7 } {
+            let key = Bytes::from(format!("{}", (revision * 31 + number * number) % 400));
+            let value = Bytes::from(vec![b'v'; (number % 5) as usize]);
+            user.write(key, (number % 3 != 1).then_some(Written { value, lease: 0 }));
+        }
+        user.close();
+    }
+    for revision in [3, 96, 97, 98, 350, 351, 599] {
+        let (versions, want) = (user.versions(), at(&user, revision));
+        assert!(user.compact(revision).is_ok());
+        assert_eq!(user.versions(), versions, "the compaction itself frees nothing");
+        let counts = |user: &User| {
+            (
+                user.bytes(),
+                user.rows.history().changes(),
+                user.rows.history().bytes(),
+            )
+        };
+        assert_eq!(counts(&user), counts(&restored(&user)), "at {revision}");
+        for _ in 0..3 {
+            let before = user.versions();
+            user.free_compacted(100);
+            assert!(before - user.versions() <= 200);
+            assert_eq!(at(&user, revision), want, "at {revision}");
+        }
+    }
+    assert!(user.has_compacted());
+    user.free_compacted(usize::MAX);
+    assert!(!user.has_compacted());
+    assert_eq!(user.versions, restored(&user).versions);
+}
+
+#[test]
+fn the_cost_of_a_range_is_known_before_it_is_read() {
+    let user = story();
+    let all = || KvRange {
+        key: Bytes::from_static(b"\0"),
+        range_end: Bytes::from_static(b"\0"),
+        ..KvRange::default()
+    };
+    let cases = [
+        (all(), (2, 4)),
+        (KvRange { revision: 5, ..all() }, (1, 2)),
+        (KvRange { revision: 9, ..all() }, (0, 0)),
+        (
+            KvRange {
+                keys_only: true,
+                ..all()
+            },
+            (2, 2),
+        ),
+        (
+            KvRange {
+                count_only: true,
+                ..all()
+            },
+            (0, 0),
+        ),
+        (
+            KvRange {
+                min_mod_revision: 7,
+                ..all()
+            },
+            (1, 2),
+        ),
+        (
+            KvRange {
+                limit: 1,
+                order: KvOrder::Descend,
+                ..all()
+            },
+            (2, 2),
+        ),
+    ];
+    for (range, (rows, bytes)) in cases {
+        assert_eq!(user.range_cost(&range), KvCost { rows, bytes }, "{range:?}");
+    }
+    assert_eq!(
+        (user.visit_range(&all(), 3), user.visit_range(&all(), 1)),
+        (Some(1), None)
+    );
+    assert_eq!(user.visit_range(&KvRange { revision: 5, ..all() }, 100), None);
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! The versions of etcd's keys that can be read, and what they take in memory.
 //!
-//! Promises: a clone costs the same whatever the size; the bytes are those of the versions that are here, whatever way led to them, so that
-//! they are the same at every replica and after a restart. Left out on purpose: which versions a compaction forgets
-//! ([`super::User::compact`]).
+//! The index also holds compacted versions until they are [freed](super::compaction). The bytes leave those out, so they are the
+//! same at every replica and after a restart.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -78,25 +77,27 @@ impl Versions {
         }
     }
 
-    /// Forgets a version.
-    pub(super) fn forget(&mut self, key: &Bytes, revision: Revision) {
-        let version = Version {
-            key: key.clone(),
-            revision: revision.0,
-        };
-        if let Some(forgotten) = self.by_key.remove(&version) {
-            self.bytes -= taken(key.len(), forgotten.as_deref());
-        }
+    /// Stops counting versions that were compacted.
+    pub(super) fn release(&mut self, bytes: u64) {
+        self.bytes = self.bytes.saturating_sub(bytes);
     }
 
-    /// Forgets a version if it is a deletion.
-    pub(super) fn forget_deletion(&mut self, key: &Bytes, revision: Revision) {
+    /// Removes a version whose bytes are released.
+    pub(super) fn remove(&mut self, key: &Bytes, revision: Revision) {
+        self.by_key.remove(&Version {
+            key: key.clone(),
+            revision: revision.0,
+        });
+    }
+
+    /// The same, if the version is a deletion.
+    pub(super) fn remove_deletion(&mut self, key: &Bytes, revision: Revision) {
         let version = Version {
             key: key.clone(),
             revision: revision.0,
         };
         if let Some(None) = self.by_key.get(&version) {
-            self.forget(key, revision);
+            self.by_key.remove(&version);
         }
     }
 
@@ -137,7 +138,7 @@ impl Versions {
 }
 
 /// Bytes of a version whose key is so long. A key that is there is counted by whoever keeps the rows, and one that is not with its deletion.
-fn taken(key_bytes: usize, row: Option<&Row>) -> u64 {
+pub(super) fn taken(key_bytes: usize, row: Option<&Row>) -> u64 {
     let rest = row.map_or_else(|| taken_by_key(key_bytes), |row| row.value.len() as u64);
     OVERHEAD_BYTES + rest
 }

@@ -234,6 +234,30 @@ proptest! {
     }
 
     #[test]
+    fn nothing_depends_on_how_much_compacted_history_is_freed(log in log(), step in 0..3_usize) {
+        let (mut slow, mut prompt) = (Machine::genesis(), Machine::genesis());
+        for (index, entry) in entries(&log).iter().enumerate() {
+            prop_assert_eq!(apply(&mut slow, index, entry), apply(&mut prompt, index, entry));
+            slow.free_compacted(step);
+            prompt.free_compacted(usize::MAX);
+            let (slow, prompt) = (slow.image(), prompt.image());
+            prop_assert_eq!((slow.digest(), slow.counts()), (prompt.digest(), prompt.counts()));
+            for revision in slow.kv_compacted().0..=slow.kv_revision().0 {
+                let everything = KvRange {
+                    key: Bytes::from_static(b"\0"),
+                    range_end: Bytes::from_static(b"\0"),
+                    revision,
+                    ..KvRange::default()
+                };
+                prop_assert_eq!(slow.kv_range(&everything), prompt.kv_range(&everything));
+            }
+        }
+        prop_assert_eq!(records(&slow.image()), records(&prompt.image()));
+        let restored = restore(records(&slow.image())).unwrap();
+        prop_assert_eq!(slow.image().kv_bytes(), restored.image().kv_bytes());
+    }
+
+    #[test]
     fn etcds_keys_are_what_a_naive_model_says(
         commands in prop::collection::vec(prop_oneof![4 => kv_command(), 1 => kv_lease_command()], 1..60),
     ) {

@@ -34,7 +34,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use quorate_host::{Clock, entropy};
-use quorate_machine::{Command, Image, Outcome, Refusal, Reply, RequestId};
+use quorate_machine::{Command, Image, Outcome, Refusal, RequestId};
 use quorate_store::Store;
 use quorate_types::{ClientId, Index, Member, NodeId};
 use tokio::sync::{Mutex, watch};
@@ -189,7 +189,7 @@ impl Forwarder {
         (forwarder, tasks)
     }
 
-    /// See [`crate::Replica::propose_anywhere`].
+    /// See [`crate::Replica::propose_anywhere_bounded`].
     pub(crate) async fn propose(
         &self,
         command: &Command,
@@ -211,7 +211,7 @@ impl Forwarder {
             {
                 Next::Answer { index, outcome } => {
                     let outcome = self.await_applied(index, outcome, &number, deadline).await?;
-                    return Ok((self.complete(command, outcome, index)?, index));
+                    return Ok((outcome, index));
                 }
                 Next::GiveUp(why) => return Err(why),
                 Next::Renumber | Next::Again => {
@@ -356,16 +356,6 @@ impl Forwarder {
                 Next::Answer { .. } | Next::Renumber | Next::Again => return Err(late()),
             }
         }
-    }
-
-    /// Fills in the rows that the state machine left out of a large result. Only this replica pays for them.
-    fn complete(&self, command: &Command, outcome: Outcome, index: Index) -> Result<Outcome, Unavailable> {
-        // While an image exists, each write copies what it changes, so small results take none.
-        if !matches!(&outcome, Ok(Reply::Kv(reply)) if reply.rows_omitted) {
-            return Ok(outcome);
-        }
-        let whole = self.published.image_with(index).complete(command, outcome);
-        whole.ok_or(Unavailable::OutcomeUnknown)
     }
 
     /// Waits until this replica has applied the write, and looks its outcome up if that was too large to travel.

@@ -53,6 +53,17 @@ impl KvTxn {
         })
     }
 
+    /// Whether its result can hold rows: those of a range, or previous values.
+    #[must_use]
+    pub fn returns_rows(&self) -> bool {
+        self.success.iter().chain(&self.failure).any(|op| match op {
+            KvOp::Range(_) => true,
+            KvOp::Put(put) => put.prev_kv,
+            KvOp::Delete(delete) => delete.prev_kv,
+            KvOp::Txn(txn) => txn.returns_rows(),
+        })
+    }
+
     /// Whether it compares or deletes a range of keys. Ranges that it reads are cut off by the result's budget.
     pub(crate) fn scans(&self) -> bool {
         self.compares.iter().any(|compare| !compare.range_end.is_empty())

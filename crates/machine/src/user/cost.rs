@@ -1,0 +1,111 @@
+//! What a read will cost, found without building its result.
+
+use bytes::Bytes;
+
+use super::User;
+use super::range::{fetched_max, is_wanted};
+use crate::domain::kv::{KvOp, KvRange, KvTxn};
+
+/// An upper bound on the size of a result.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct KvCost {
+    /// Rows that are collected for it. A sorted range collects more than its limit.
+    pub rows: usize,
+    /// Bytes of the keys and values in it.
+    pub bytes: usize,
+}
+
+impl KvCost {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            rows: self.rows + other.rows,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+
+    pub(crate) fn max(self, other: Self) -> Self {
+        Self {
+            rows: self.rows.max(other.rows),
+            bytes: self.bytes.max(other.bytes),
+        }
+    }
+}
+
+impl User {
+    /// Takes the keys that `range` visits from `keys_left`. `None` if they are more, or cannot be counted quickly.
+    pub(crate) fn visit_range(&self, range: &KvRange, keys_left: usize) -> Option<usize> {
+        // A read of the past also steps over keys that were deleted, or created later.
+        let is_past = range.revision != 0 && range.revision < self.revision().0;
+        if is_past && !range.range_end.is_empty() {
+            return None;
+        }
+        self.visit(&range.key, &range.range_end, keys_left)
+    }
+
+    /// The same for the compares and the ranges of both branches.
+    pub(crate) fn visit_txn(&self, txn: &KvTxn, keys_left: usize) -> Option<usize> {
+        let mut compares = txn.compares.iter();
+        let left = compares.try_fold(keys_left, |left, compare| {
+            self.visit(&compare.key, &compare.range_end, left)
+        })?;
+        let mut ops = txn.success.iter().chain(&txn.failure);
+        ops.try_fold(left, |left, op| match op {
+            KvOp::Range(range) => self.visit_range(range, left),
+            KvOp::Txn(nested) => self.visit_txn(nested, left),
+            KvOp::Put(_) | KvOp::Delete(_) => Some(left),
+        })
+    }
+
+    fn visit(&self, key: &[u8], range_end: &[u8], keys_left: usize) -> Option<usize> {
+        keys_left.checked_sub(match range_end {
+            [] => 1,
+            _ => self
+                .present(key, range_end)
+                .take(keys_left.saturating_add(1))
+                .count(),
+        })
+    }
+
+    /// Nothing for a revision that cannot be read.
+    pub(crate) fn range_cost(&self, range: &KvRange) -> KvCost {
+        let (mut cost, mut largest) = (KvCost::default(), 0);
+        if range.count_only || self.check_revision(range.revision).is_err() {
+            return cost;
+        }
+        let wanted = self.rows_of(range).filter(|(_, row)| is_wanted(range, row));
+        for (key, row) in wanted.take(fetched_max(range)) {
+            let bytes = key.len() + if range.keys_only { 0 } else { row.value.len() };
+            cost = cost.plus(KvCost { rows: 1, bytes });
+            largest = largest.max(bytes);
+        }
+        if let Ok(limit @ 1..) = usize::try_from(range.limit) {
+            cost.bytes = cost.bytes.min(largest.saturating_mul(limit));
+        }
+        cost
+    }
+
+    /// Of the ranges and previous values in the costlier branch, if each saw `revision`; 0 is the present one.
+    pub(crate) fn txn_cost(&self, txn: &KvTxn, revision: u64) -> KvCost {
+        let previous = |key: &Bytes, range_end: &Bytes| {
+            self.range_cost(&KvRange {
+                key: key.clone(),
+                range_end: range_end.clone(),
+                revision,
+                ..KvRange::default()
+            })
+        };
+        let cost = |op: &KvOp| match op {
+            KvOp::Range(range) if range.revision == 0 => self.range_cost(&KvRange {
+                revision,
+                ..range.clone()
+            }),
+            KvOp::Range(range) => self.range_cost(range),
+            KvOp::Put(put) if put.prev_kv => previous(&put.key, &Bytes::new()),
+            KvOp::Delete(delete) if delete.prev_kv => previous(&delete.key, &delete.range_end),
+            KvOp::Txn(nested) => self.txn_cost(nested, revision),
+            KvOp::Put(_) | KvOp::Delete(_) => KvCost::default(),
+        };
+        let branch = |ops: &[KvOp]| ops.iter().map(&cost).fold(KvCost::default(), KvCost::plus);
+        branch(&txn.success).max(branch(&txn.failure))
+    }
+}
