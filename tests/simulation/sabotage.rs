@@ -34,7 +34,7 @@ fn directed_test(bug: Bug) -> Option<&'static str> {
         Bug::NoWitnesses => Some("failover::witness::tests::who_may_act_and_who_runs"),
         Bug::BypassFromWire => Some("failover::gate::tests::whose_word_counts"),
         Bug::AnswerForLater => Some("deposed::no_stale_read_when_old_acknowledgements_arrive_late"),
-        Bug::VoteNotLookedAt => Some("deposed::no_stale_read_when_followers_have_voted_for_another"),
+        Bug::VoteNotLookedAt => Some("reads::a_follower_that_has_voted_for_another_ignores_the_old_leader"),
         Bug::TornTailAccepted => Some("disk::inspect::tests::no_flipped_bit_goes_unnoticed"),
         _ => None,
     }

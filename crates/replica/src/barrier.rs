@@ -3,8 +3,7 @@
 //! Promises: a read that passes was confirmed by a majority in a round that began after the read arrived (ReadIndex,
 //! Raft thesis section 6.4), and everything committed by then is applied here. At most one round is in flight; reads
 //! that arrive meanwhile share the next ([`crate::rounds`]). There are no lease reads. Reads are held through an election until
-//! their deadline, unless another replica is known to lead. In a group of three one follower is asked ([`crate::vouch`]), and all
-//! when that one does not answer.
+//! their deadline, unless another replica is known to lead.
 
 use std::time::Duration;
 
@@ -18,11 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::failover::Reign;
 use crate::leadership::Leadership;
-use crate::published::Published;
 use crate::raft::types::{Raft, TypeConfig};
 use crate::rounds::{Rounds, Waiting, rounds};
 use crate::unavailable::Unavailable;
-use crate::vouch::Follower;
 
 /// While nobody leads, waiting reads look again at least this often.
 const HOLD_RECHECK: Duration = Duration::from_millis(5);
@@ -53,8 +50,6 @@ impl Barrier {
         leadership: watch::Receiver<Leadership>,
         isolated: watch::Receiver<bool>,
         applied_reign: watch::Receiver<Option<Reign>>,
-        published: Published,
-        follower: Follower,
     ) -> (Self, BarrierTask) {
         let (waiting, rounds) = rounds(READS_WAITING_MAX, "too many pending reads");
         let barrier = Self {
@@ -70,8 +65,6 @@ impl Barrier {
                 isolated,
                 applied_reign,
                 waiting: rounds,
-                published,
-                follower,
             },
         )
     }
@@ -105,8 +98,6 @@ pub(crate) struct BarrierTask {
     /// The newest reign whose first entry this replica has applied.
     applied_reign: watch::Receiver<Option<Reign>>,
     waiting: Rounds<Passed>,
-    published: Published,
-    follower: Follower,
 }
 
 impl BarrierTask {
@@ -131,10 +122,6 @@ impl BarrierTask {
     /// One round, repeated through an election. Returns early when all its readers have given up.
     async fn confirm(&mut self, round: &mut Vec<Passed>) -> Result<Passage, Unavailable> {
         loop {
-            if let Some((Reign { term, .. }, index)) = self.follower.confirm().await {
-                self.published.reached(index).await;
-                return Ok(Passage { term, index });
-            }
             let serving = *self.applied_reign.borrow();
             match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
                 // A round from before the reign's first entry was applied proves nothing: until then some answers of voters are

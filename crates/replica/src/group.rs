@@ -37,7 +37,7 @@ use crate::proposer::Proposer;
 use crate::published::Published;
 use crate::raft::types::Raft;
 use crate::replica::Inner;
-use crate::vouch::{Follower, Voucher};
+use crate::vouch::Voucher;
 use crate::watch::WatchHub;
 
 /// What exists once the replica is part of a group.
@@ -150,13 +150,6 @@ impl Parts {
             leadership.clone(),
             isolated.subscribe(),
             applied_reigns.clone(),
-            published.clone(),
-            Follower::new(
-                Arc::clone(&voucher),
-                Arc::clone(&peers),
-                members.clone(),
-                inner.timing.heartbeat,
-            ),
         );
         work.spawn(barrier_task.run(stop()));
         let members_task = MembersTask {
@@ -197,10 +190,6 @@ impl Parts {
             members: members.clone(),
             leadership: leadership.clone(),
             clock: Arc::clone(clock),
-            voucher: Arc::clone(&voucher),
-            heartbeat: inner.timing.heartbeat,
-            direct_answers: inner.metrics.direct_answers(),
-            tasks: work.tasks(),
             stop: stop(),
         });
         work.spawn(forward_tasks.run());

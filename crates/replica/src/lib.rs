@@ -35,7 +35,6 @@ mod leadership;
 mod liveness;
 mod membership;
 mod metrics;
-mod pace;
 mod peer;
 mod profile;
 mod proposer;

@@ -23,7 +23,6 @@ pub(crate) struct Metrics {
     leader_changes: Family<ReasonLabel, Counter>,
     proposals: Family<ResultLabel, Counter>,
     proposal_seconds: Histogram,
-    direct_answers: Counter,
     orphans: OrphanCounters,
     planning: PlanningMetrics,
 }
@@ -129,11 +128,10 @@ impl Metrics {
             "Time from submitting a command to its result, on the replica that proposed it",
             proposal_seconds.clone(),
         );
-        let direct_answers = Counter::default();
         registry.register(
             "direct_answers",
-            "etcd reads and lease requests confirmed over a direct peer connection instead of in a batch",
-            direct_answers.clone(),
+            "Deprecated and always 0",
+            Counter::<u64>::default(),
         );
         let family = Family::<OutcomeLabel, Counter>::default();
         registry.register(
@@ -167,14 +165,9 @@ impl Metrics {
             leader_changes,
             proposals,
             proposal_seconds,
-            direct_answers,
             orphans,
             planning,
         }
-    }
-
-    pub(crate) fn direct_answers(&self) -> Counter {
-        self.direct_answers.clone()
     }
 
     pub(crate) fn planning(&self) -> PlanningMetrics {

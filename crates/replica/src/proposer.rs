@@ -2,7 +2,7 @@
 //!
 //! Promises: a command that was refused for size or load was never proposed; a proposal's outcome is either the
 //! machine's answer or an [`Unavailable`] that says whether the command can have been executed. Concurrent proposals
-//! are handed to Raft in batches ([`crate::pace`]), in the order in which they arrived. During an election, or while a fresh leader waits for
+//! are handed to Raft in batches ([`crate::rounds`]), in the order in which they arrived. During an election, or while a fresh leader waits for
 //! its first acknowledgement, or a new cluster for its features, proposals are held instead of failed, until their deadline.
 //! A batch is submitted only after Raft has appended the one before it, so a held proposal is never overtaken.
 //!
@@ -32,25 +32,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::leadership::Leadership;
 use crate::metrics::Metrics;
-use crate::pace::{Enough, Pace};
 use crate::raft::types::{Applied, CommandBytes, Raft, TypeConfig};
 use crate::room::Room;
-use crate::rounds::{self, Rounds, rounds};
+use crate::rounds::{self, Rounds, WRITE_BATCHES_IN_FLIGHT_MAX, rounds};
 use crate::unavailable::Unavailable;
 
-/// Proposals that go to Raft in one message, unless more were held. More concurrency than this does not make a flush cheaper.
-const BATCH_MAX: usize = 1_024;
-/// The log rests only until a batch has twice as many writes as it costs by itself. Waiting for all writers, of 64 or of 16, left the
-/// processors idle for a third to a half of the time.
-const ENOUGH: Enough = Enough {
-    behind_others: BATCH_MAX,
-    behind_none: 30,
-    writers_min: 30,
-};
+/// Results that are passed on to their callers in one go.
+const RESULTS_MAX: usize = 1_024;
 /// What there is too much of when a proposal is refused for load.
 const IN_FLIGHT: &str = "too many proposals in flight";
-/// Batches whose outcomes are awaited at once; a further batch waits, and with it the proposals behind it.
-const BATCHES_IN_FLIGHT_MAX: usize = 256;
 /// While nobody leads, a held proposal looks again at least this often.
 const HOLD_RECHECK: Duration = Duration::from_millis(2);
 
@@ -207,25 +197,17 @@ impl ProposerTask {
     /// Proposes until `stop`; whoever waits for an outcome then has none.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut batches = JoinSet::new();
-        let mut unanswered = 0;
-        let mut pace = Pace::at_once(Instant::now());
         loop {
-            let takes = batches.len() < BATCHES_IN_FLIGHT_MAX;
+            // A deposed leader's batches may stay undecided for long. They must not keep later callers from being
+            // redirected.
+            let takes = batches.len() < WRITE_BATCHES_IN_FLIGHT_MAX || !self.leadership.borrow().serving;
             let is_held = self.is_held();
             let batch = tokio::select! {
-                batch = self.queue.gathered(pace.count, pace.until, BATCH_MAX), if takes && !is_held => batch,
-                batch = self.first.gathered(1, pace.until, BATCH_MAX), if takes => batch,
+                batch = self.queue.next(), if takes && !is_held => batch,
+                batch = self.first.next(), if takes => batch,
                 Ok(()) = self.settled.changed(), if is_held => continue,
-                Ok(()) = self.leadership.changed(), if is_held => continue,
-                Some(answered) = batches.join_next() => {
-                    // A task that has panicked does not say how many it had; the count is right again when none is left.
-                    unanswered -= answered.unwrap_or(0);
-                    if batches.is_empty() {
-                        unanswered = 0;
-                        pace = pace.answered(self.queue.count(), ENOUGH, Instant::now());
-                    }
-                    continue;
-                }
+                Ok(()) = self.leadership.changed(), if is_held || !takes => continue,
+                Some(_) = batches.join_next() => continue,
                 () = stop.cancelled() => break,
             };
             let appended = tokio::select! {
@@ -233,16 +215,9 @@ impl ProposerTask {
                 appended = self.append(batch) => appended,
                 () = stop.cancelled() => break,
             };
-            let Some((batch, results)) = appended else {
-                continue;
-            };
-            let writes = batch.len();
-            unanswered += writes;
-            pace = Pace::behind(unanswered, ENOUGH, Instant::now());
-            batches.spawn(async move {
-                respond(batch, results).await;
-                writes
-            });
+            if let Some((batch, results)) = appended {
+                batches.spawn(respond(batch, results));
+            }
         }
         batches.shutdown().await;
     }
@@ -371,7 +346,7 @@ async fn acknowledged_after(raft: &Raft, before: Option<SerdeInstantOf<TypeConfi
 /// Raft's results as they come: what was committed together is answered together, and so travels together. They can be asked again after their end:
 /// when Raft stops, its own stream panics then, which would end the replica as broken in an orderly shutdown.
 fn together(results: Results) -> ReadyChunks<Results> {
-    results.ready_chunks(BATCH_MAX)
+    results.ready_chunks(RESULTS_MAX)
 }
 
 #[cfg(test)]

@@ -1,35 +1,22 @@
-//! A read index that a leader and one follower prove by themselves.
+//! Two-node ReadIndex: a read index that the leader and the reading follower confirm between themselves.
 //!
-//! ReadIndex (Raft thesis, section 6.4) has a leader ask a majority whether it still leads. Where the leader and one follower are a majority,
-//! as in a group of three, nobody else need be asked: the leader says how far the log is committed, and then one looks at the follower's
-//! vote. A follower that reads asks the leader, and looks by itself ([`Vouched::heed`]); a leader that reads asks a follower for its vote
-//! ([`Follower`]). That is one exchange, and costs neither replica more than a frame.
+//! Where the two are a majority, as in a cluster of three, the leader needs no round of heartbeats. It returns its commit
+//! index ([`Voucher::say`]), and the follower then checks that its own vote is still for that leader ([`Vouched::heed`]).
 //!
-//! Promises: what passes includes everything that was acknowledged before the question was asked. The leader had voted for nobody else when it
-//! said ([`Voucher::say`]) what is committed, the follower for nobody else when its vote was looked at, and both came after the question. Another
-//! leader needs the vote of one of them, so it was elected later still, and had committed nothing by then. It takes no clock.
-//! Left out on purpose: groups in which the two are no majority, and leaders that have not committed an entry of their own; both ask all
-//! voters ([`crate::barrier`]).
+//! Neither had voted for another candidate at some point after the read arrived. A new leader needs one of these two
+//! votes, so it had committed nothing before the read. No clock is involved. In larger clusters, and until the leader has
+//! committed an entry of its own term, the leader uses [`crate::barrier`] instead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use openraft::ServerState;
 use quorate_store::{LogState, Store};
-use quorate_types::{Index, Member, NodeId, Position};
-use tokio::sync::watch;
-use tokio::time::timeout;
+use quorate_types::{Index, NodeId, Position};
 
 use crate::failover::Reign;
-use crate::peer::client::{Peer, Peers};
-use crate::peer::exchange::Exchange;
 use crate::peer::service::reign_of;
-use crate::peer::{forwarded, wire};
 use crate::raft::membership::is_majority;
 use crate::raft::types::{LogId, Raft, Vote, position};
-
-/// The largest group in which two are a majority.
-pub(crate) const GROUP_MAX: usize = 3;
 
 /// What a leader says, and what the asker has to see to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,70 +112,10 @@ fn last_of_reign(log: LogState) -> Option<Position> {
         .filter(|last| (last.term, last.leader) == (vote.term, vote.node))
 }
 
-/// Whom a leader asks in this turn, where one follower may do.
-pub(crate) fn follower(me: NodeId, members: &[Member], turn: usize) -> Option<&Member> {
-    let mut others = members.iter().filter(|member| member.node != me);
-    let place = turn.checked_rem(others.clone().count())?;
-    others.nth(place).filter(|_| members.len() <= GROUP_MAX)
-}
-
 /// The reign of `me`, once it has committed an entry of its own: only then does it know what earlier leaders had committed.
 fn begun(me: NodeId, vote: &Vote, committed: Option<LogId>) -> Option<Reign> {
     let last = Reign::of(committed?.committed_leader_id());
     reign_of(vote).filter(|reign| reign.leader == me && *reign == last)
-}
-
-/// The follower that a leader asks.
-pub(crate) struct Follower {
-    voucher: Arc<Voucher>,
-    peers: Arc<Peers>,
-    members: watch::Receiver<Vec<Member>>,
-    patience: Duration,
-    /// How many were passed over because they did not answer.
-    passed_over: usize,
-    votes: Exchange<wire::Blank, wire::Vote>,
-}
-
-impl Follower {
-    /// Some other member; one that does not answer for `patience` is passed over.
-    pub(crate) fn new(
-        voucher: Arc<Voucher>,
-        peers: Arc<Peers>,
-        members: watch::Receiver<Vec<Member>>,
-        patience: Duration,
-    ) -> Self {
-        Self {
-            voucher,
-            peers,
-            members,
-            patience,
-            passed_over: 0,
-            votes: Exchange::default(),
-        }
-    }
-
-    /// At the leader: the index that a state must have applied to be new enough for reads that have arrived, and the reign that it is
-    /// proven for. `None`: all others have to be asked.
-    pub(crate) async fn confirm(&mut self) -> Option<(Reign, Index)> {
-        let (follower, peer) = self.chosen()?;
-        let vouched = self.voucher.say(follower).await?;
-        let reign = vouched.if_follows?;
-        let mut client = peer.urgent();
-        let call = |request| async move { client.saved_vote(request).await };
-        let answer = timeout(self.patience, self.votes.ask(&peer, wire::Blank {}, call)).await;
-        let Ok(Ok(vote)) = answer else {
-            self.passed_over += 1;
-            return None;
-        };
-        let index = vouched.heed(Some(forwarded::from_reign(vote)))?;
-        Some((reign, index))
-    }
-
-    fn chosen(&self) -> Option<(NodeId, Arc<Peer>)> {
-        let members = self.members.borrow();
-        let follower = follower(self.voucher.me, &members, self.passed_over)?;
-        Some((follower.node, self.peers.get(follower).ok()?))
-    }
 }
 
 #[cfg(test)]

@@ -89,11 +89,6 @@ impl Line {
         self.sent.messages.len()
     }
 
-    /// Those writes.
-    pub(super) fn unanswered(&self) -> usize {
-        self.sent.messages.iter().map(|message| message.waiting).sum()
-    }
-
     pub(super) fn send(&mut self, queued: Vec<Queued>) {
         let now = Instant::now();
         for batch in batches(queued, |queued| queued.entry.len(), MESSAGE_BYTES_MAX) {

@@ -6,8 +6,7 @@
 //!   connection and never acts twice ([`verdict`]). What cannot be known any more is reported as unknown.
 //! - The answer comes when this replica itself has applied the write: who writes here and then reads here, be it a stale
 //!   read, sees it.
-//! - A read is linearizable, here as at the leader ([`reads`]); so are renewals of etcd's leases ([`leases`]). Who is alone
-//!   with either asks by itself ([`shortcut`]).
+//! - A read is linearizable, here as at the leader ([`reads`]); so are renewals of etcd's leases ([`leases`]).
 //! - Changes of members are asked of the leader in the same way ([`members`]).
 //! - While nobody leads, all wait, until their deadline. Everything that waits is bounded, and what is too much is refused
 //!   at once.
@@ -23,8 +22,6 @@ pub(crate) mod members;
 mod numbers;
 mod reads;
 pub(crate) mod serve;
-mod shortcut;
-mod turns;
 mod verdict;
 mod writes;
 
@@ -32,7 +29,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use prometheus_client::metrics::counter::Counter;
 use quorate_host::{Clock, entropy};
 use quorate_machine::{Command, Image, Outcome, Refusal, RequestId};
 use quorate_store::Store;
@@ -40,21 +36,18 @@ use quorate_types::{ClientId, Index, Member, NodeId};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::barrier::Barrier;
-use crate::duties::kv_leases::{KvLeaseClocks, KvLeaseTime, LeaseQuestion, LeaseSaid};
+use crate::duties::kv_leases::{KvLeaseClocks, KvLeaseTime, LeaseQuestion};
 use crate::leadership::Leadership;
 use crate::peer::client::Peers;
 use crate::proposer::Proposer;
 use crate::published::Published;
 use crate::room::Room;
 use crate::unavailable::Unavailable;
-use crate::vouch::Voucher;
 use leases::{Leases, LeasesTask};
 use numbers::{Number, Numbers};
 use reads::{Reads, ReadsTask};
-use shortcut::Shortcut;
 use verdict::{Attempt, Next, given_up, judge};
 use writes::{Writes, WritesTask, deposed};
 
@@ -86,7 +79,6 @@ pub(crate) struct Forwarder {
     writes: Writes,
     reads: Reads,
     leases: Leases,
-    shortcut: Arc<Shortcut>,
 }
 
 /// What it is made of.
@@ -101,11 +93,6 @@ pub(crate) struct Parts {
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) voucher: Arc<Voucher>,
-    pub(crate) heartbeat: Duration,
-    pub(crate) direct_answers: Counter,
-    /// For tasks that end with `stop`.
-    pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
 }
 
@@ -130,7 +117,6 @@ impl Tasks {
 impl Forwarder {
     /// The handle and the tasks behind it.
     pub(crate) fn new(parts: Parts) -> (Self, Tasks) {
-        let shortcut = Shortcut::new(&parts);
         let Parts {
             me,
             published,
@@ -143,7 +129,6 @@ impl Forwarder {
             leadership,
             clock,
             stop,
-            ..
         } = parts;
         let (writes, writes_task) = Writes::new(me, Arc::clone(&peers), members.clone(), leadership.clone());
         let (leases, leases_task) = Leases::new(
@@ -184,7 +169,6 @@ impl Forwarder {
             writes,
             reads,
             leases,
-            shortcut,
         };
         (forwarder, tasks)
     }
@@ -228,9 +212,6 @@ impl Forwarder {
 
     /// See [`crate::Replica::read_anywhere`].
     pub(crate) async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
-        if let Some(index) = self.shortcut.read(deadline).await {
-            return Ok(self.published.image_with(index));
-        }
         let leads = self.leadership.borrow().is_me;
         if leads {
             match self.barrier.pass(deadline).await {
@@ -250,11 +231,7 @@ impl Forwarder {
         question: LeaseQuestion,
         deadline: Instant,
     ) -> Result<Option<KvLeaseTime>, Unavailable> {
-        match self.shortcut.lease(question, deadline).await {
-            Some(LeaseSaid::Lives(time)) => Ok(Some(time)),
-            Some(LeaseSaid::Absent) => Ok(None),
-            Some(LeaseSaid::Expiring) | None => self.leases.ask(question, deadline).await,
-        }
+        self.leases.ask(question, deadline).await
     }
 
     fn encode(&self, command: &Command, request: Option<RequestId>) -> Bytes {

@@ -1,6 +1,6 @@
 //! The writes that travel to the leader.
 //!
-//! Promises: a write that is alone leaves at once, and others together ([`crate::pace`]).
+//! Promises: a write that is alone leaves at once, and others together ([`crate::rounds`]).
 //! When another replica leads, or the connection breaks, every write without an answer is told so at once. Left out on
 //! purpose: sending again; whoever waits for the answer decides that ([`super::verdict`]).
 
@@ -17,21 +17,10 @@ use tonic::{Code, Status};
 use super::line::{Line, Over};
 use super::verdict::Attempt;
 use crate::leadership::Leadership;
-use crate::pace::{Enough, Pace};
 use crate::peer::client::{Peer, Peers};
 use crate::peer::forwarded::PROPOSALS_PER_MESSAGE_MAX;
-use crate::rounds::{CROWD, Rounds, Waiting, rounds};
+use crate::rounds::{Rounds, WRITE_BATCHES_IN_FLIGHT_MAX, Waiting, rounds};
 use crate::unavailable::Unavailable;
-
-/// Messages that wait for answers at once. Further writes gather into fewer, larger ones: a message costs far more than a write, at both
-/// ends, and what gathers is appended and flushed together.
-const MESSAGES_UNDER_WAY_MAX: usize = 4;
-/// With more in a message, a write is hardly any cheaper.
-const ENOUGH: Enough = Enough {
-    behind_others: 64,
-    behind_none: 64,
-    writers_min: CROWD,
-};
 
 /// Sends writes to the leader; cheap to clone.
 #[derive(Clone)]
@@ -106,22 +95,15 @@ impl Writes {
 impl WritesTask {
     /// Sends until `stop`; whoever waits for an answer then has none.
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut pace = Pace::at_once(Instant::now());
         loop {
-            let takes = self.under_way() < MESSAGES_UNDER_WAY_MAX;
+            let takes = self.under_way() < WRITE_BATCHES_IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 heard = hear(&mut self.line) => if let Err(over) = heard {
                     self.hang_up(over);
-                    pace = Pace::at_once(Instant::now());
-                } else if self.under_way() == 0 {
-                    pace = pace.answered(self.queue.count(), ENOUGH, Instant::now());
                 },
-                queued = self.queue.gathered(pace.count, pace.until, PROPOSALS_PER_MESSAGE_MAX), if takes => {
-                    self.send(queued);
-                    pace = Pace::behind(self.line.as_ref().map_or(0, Line::unanswered), ENOUGH, Instant::now());
-                }
+                queued = self.queue.next_up_to(PROPOSALS_PER_MESSAGE_MAX), if takes => self.send(queued),
             }
         }
     }

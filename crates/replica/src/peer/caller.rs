@@ -6,8 +6,6 @@ use quorate_types::{BootId, ClusterId, Incarnation, NodeId};
 use tonic::Status;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use super::wire;
-
 const CLUSTER: &str = "quorate-cluster";
 const FROM: &str = "quorate-from";
 const TO: &str = "quorate-to";
@@ -50,28 +48,6 @@ impl Caller {
             to: NodeId(field(metadata, TO)?),
             boot: field(metadata, BOOT)?,
             incarnation: field(metadata, INCARNATION)?,
-        })
-    }
-
-    /// The same for a direct line.
-    pub(super) fn greeting(&self) -> wire::DirectGreeting {
-        wire::DirectGreeting {
-            cluster: self.cluster.to_bytes().to_vec().into(),
-            from: self.from.0,
-            to: self.to.0,
-            boot: self.boot.to_bytes().to_vec().into(),
-            incarnation: self.incarnation.to_bytes().to_vec().into(),
-        }
-    }
-
-    /// `None` when it is malformed.
-    pub(super) fn of_greeting(greeting: &wire::DirectGreeting) -> Option<Self> {
-        Some(Self {
-            cluster: ClusterId::from_bytes(&greeting.cluster)?,
-            from: NodeId(greeting.from),
-            to: NodeId(greeting.to),
-            boot: BootId::from_bytes(&greeting.boot)?,
-            incarnation: Incarnation::from_bytes(&greeting.incarnation)?,
         })
     }
 }

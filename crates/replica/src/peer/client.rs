@@ -39,7 +39,6 @@ use tonic::{Request, Status};
 
 use super::answers::{Answers, Requests};
 use super::caller::Caller;
-use super::direct::DirectLine;
 use super::exchange::Exchange;
 use super::granted::Granted;
 use super::wire;
@@ -107,13 +106,6 @@ impl Peers {
     /// The way to the peers.
     pub(crate) fn network(&self) -> Arc<dyn Network> {
         Arc::clone(&self.network)
-    }
-
-    /// A new direct line to `member`, however long that takes.
-    pub(crate) async fn direct_line(&self, member: &Member) -> std::io::Result<DirectLine> {
-        let to = member.node;
-        let stream = self.network.dial(&member.peer_address).await?;
-        DirectLine::open(stream, Caller { to, ..self.me }).await
     }
 
     /// Opens the connection for small and urgent calls now instead of at the first of them.

@@ -1,4 +1,4 @@
-//! Replica to replica over gRPC and [`direct`] lines: both ends of `proto/quorate/peer/v1`.
+//! Replica to replica over gRPC: both ends of `proto/quorate/peer/v1`.
 //!
 //! Promises: every call says between whom it runs, and a call of another cluster, for another node, or from a data
 //! directory that the group has not admitted is refused before Raft sees it. Left out on purpose: liveness, which has a
@@ -8,7 +8,6 @@ mod answers;
 pub(crate) mod caller;
 pub(crate) mod client;
 pub(crate) mod convert;
-pub(crate) mod direct;
 pub(crate) mod exchange;
 pub(crate) mod forwarded;
 mod granted;

@@ -1,17 +1,10 @@
-//! What members ask on behalf of their readers and keepers of leases, from wire to wire.
-//!
-//! Promises: the same answers over gRPC and over a direct line. Left out on purpose: who may ask ([`super::service`]).
+//! Serves the requests that members send on behalf of their readers and lease holders.
 
 use std::sync::Arc;
 
-use prost::Message;
 use quorate_types::NodeId;
 use tonic::Status;
 
-use super::caller::Caller;
-use super::direct::Answerer;
-use super::service::PeerService;
-use super::wire::direct_question::Call;
 use super::{forwarded, leases, wire};
 use crate::forward::serve;
 use crate::group::Group;
@@ -27,6 +20,7 @@ pub(super) async fn read_index(
     Ok(forwarded::to_read_index(said))
 }
 
+/// Only leaders of the previous release send this request.
 pub(super) async fn saved_vote(group: Arc<Group>, _: NodeId, _: wire::Blank) -> Result<wire::Vote, Status> {
     // Whoever has not voted follows nobody, and term 0 has no leader.
     let vote = voted_for(&*group.store).map(forwarded::to_reign);
@@ -43,20 +37,4 @@ pub(super) async fn ask_leases(
     let questions = leases::from_questions(asked)?;
     let said = serve::ask_leases(&group, vouching, &questions, patience).await;
     Ok(leases::to_said(said))
-}
-
-impl Answerer for PeerService {
-    fn greet(&self, caller: Caller) -> Result<(), Status> {
-        self.group_of_member(caller).map(drop)
-    }
-
-    async fn answer(&self, caller: Caller, call: Call) -> Result<Vec<u8>, Status> {
-        // It may have been removed since it greeted.
-        let (group, from) = (self.group_of_member(caller)?, caller.from);
-        Ok(match call {
-            Call::ReadIndex(asked) => read_index(group, from, asked).await?.encode_to_vec(),
-            Call::SavedVote(asked) => saved_vote(group, from, asked).await?.encode_to_vec(),
-            Call::AskLeases(asked) => ask_leases(group, from, asked).await?.encode_to_vec(),
-        })
-    }
 }

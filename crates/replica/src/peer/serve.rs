@@ -24,7 +24,6 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tonic::transport::server::Connected;
 
-use super::direct;
 use super::service::PeerService;
 use super::wire::peer_server::PeerServer;
 use crate::ending::Ending;
@@ -32,7 +31,7 @@ use crate::ending::Ending;
 /// Connections at once; more are closed at once. A peer needs a handful.
 const CONNECTIONS_MAX: usize = 1_024;
 /// A connection that has not said what it speaks after so long is closed.
-pub(super) const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// What HTTP/2 begins with (RFC 9113, section 3.4). tonic would wait for it for ever: its pings begin only behind it.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// After an accept that failed: without a file to spare, the next one would fail at once.
@@ -46,7 +45,7 @@ pub(crate) fn serve(
 ) -> impl Future<Output = ()> + Send + 'static {
     let (stop, tasks) = (ending.stop(), ending.tasks());
     async move {
-        let calls = PeerServer::new(service.clone())
+        let calls = PeerServer::new(service)
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let server = tonic::transport::Server::builder()
@@ -56,13 +55,13 @@ pub(crate) fn serve(
             .http2_keepalive_timeout(Some(Duration::from_secs(2)))
             .add_service(calls);
         // A connection that finds it full waits in its own task.
-        let (grpc, sorted) = mpsc::channel(1);
+        let (grpc, checked) = mpsc::channel(1);
         let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let accepting = incoming(listener).for_each(async |accepted| match accepted {
             Ok(stream) => match Arc::clone(&room).try_acquire_owned() {
                 Ok(place) => {
                     let connection = Connection::new(stream, place, &stop, &tasks);
-                    tasks.spawn(sort(connection, service.clone(), grpc.clone()));
+                    tasks.spawn(pass_on(connection, grpc.clone()));
                 }
                 Err(_) => tracing::debug!("too many connections on the peer port; closed a new one"),
             },
@@ -71,7 +70,7 @@ pub(crate) fn serve(
                 sleep(ACCEPT_PAUSE).await;
             }
         });
-        let connections = ReceiverStream::new(sorted).map(io::Result::Ok);
+        let connections = ReceiverStream::new(checked).map(io::Result::Ok);
         // Streams between peers never end by themselves, so the server is dropped rather than drained.
         tokio::select! {
             served = server.serve_with_incoming(connections) => {
@@ -85,41 +84,24 @@ pub(crate) fn serve(
     }
 }
 
-/// Serves a direct line, and passes HTTP/2 on.
-async fn sort(mut connection: Connection, service: PeerService, grpc: mpsc::Sender<Connection>) {
-    match spoken(&mut connection).await {
-        Some(Spoken::Direct) => {
-            if let Err(error) = direct::serve(connection, &service).await {
-                tracing::debug!(%error, "a direct peer connection ended");
-            }
-        }
-        Some(Spoken::Http2) => {
-            connection.unread = PREFACE;
-            // Nobody takes it when the replica stops.
-            let _ = grpc.send(connection).await;
-        }
-        None => {}
+/// Passes a connection on to the gRPC server if it speaks HTTP/2, and closes it otherwise.
+async fn pass_on(mut connection: Connection, grpc: mpsc::Sender<Connection>) {
+    if speaks_http2(&mut connection).await {
+        connection.unread = PREFACE;
+        // The server is gone when the replica stops.
+        let _ = grpc.send(connection).await;
     }
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum Spoken {
-    Direct,
-    Http2,
-}
-
-/// Reads what a connection begins with. `None` of whoever only knocks, speaks something else, or is too slow.
-async fn spoken(connection: &mut (impl AsyncRead + Unpin)) -> Option<Spoken> {
+/// Reads the HTTP/2 preface. A wrong first byte fails at once.
+async fn speaks_http2(connection: &mut (impl AsyncRead + Unpin)) -> bool {
     let reading = async {
-        let mut said = [0; PREFACE.len()];
-        said[0] = connection.read_u8().await.ok()?;
-        if said[0] != PREFACE[0] {
-            return (said[0] == direct::FIRST_BYTE).then_some(Spoken::Direct);
-        }
-        connection.read_exact(&mut said[1..]).await.ok()?;
-        (said == *PREFACE).then_some(Spoken::Http2)
+        let mut rest = [0; PREFACE.len() - 1];
+        connection.read_u8().await.is_ok_and(|first| first == PREFACE[0])
+            && connection.read_exact(&mut rest).await.is_ok()
+            && rest == PREFACE[1..]
     };
-    timeout(GREETING_TIMEOUT, reading).await.ok()?
+    timeout(GREETING_TIMEOUT, reading).await.unwrap_or(false)
 }
 
 /// An accepted connection that breaks when the replica stops.
@@ -159,7 +141,7 @@ impl Connection {
         }
     }
 
-    /// A write that has to wait fails, too, once the replica stops: a direct line is not read meanwhile.
+    /// A write that has to wait fails, too, once the replica stops.
     fn or_stopped<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         if written.is_pending() {
             self.poll_stopped(cx)?;
@@ -233,21 +215,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_is_spoken_and_how_long_a_stranger_stays() {
         let at_once = Duration::ZERO;
-        let cases: [(&str, &[u8], Option<Spoken>, Duration); 7] = [
-            ("HTTP/2", PREFACE, Some(Spoken::Http2), at_once),
-            ("a direct line", b"Q", Some(Spoken::Direct), at_once),
-            ("nothing", b"", None, GREETING_TIMEOUT),
-            ("one byte", b"P", None, GREETING_TIMEOUT),
-            ("all but one", &PREFACE[..23], None, GREETING_TIMEOUT),
-            ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", None, at_once),
-            ("TLS", &[0x16, 3, 1], None, at_once),
+        let cases: [(&str, &[u8], bool, Duration); 7] = [
+            ("HTTP/2", PREFACE, true, at_once),
+            ("the previous release's direct protocol", b"Q", false, at_once),
+            ("nothing", b"", false, GREETING_TIMEOUT),
+            ("one byte", b"P", false, GREETING_TIMEOUT),
+            ("all but one", &PREFACE[..23], false, GREETING_TIMEOUT),
+            ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", false, at_once),
+            ("TLS", &[0x16, 3, 1], false, at_once),
         ];
         for (name, sent, want, want_after) in cases {
             let (mut near, mut far) = duplex(64);
             far.write_all(sent).await.unwrap();
             let begun = Instant::now();
             assert_eq!(
-                (spoken(&mut near).await, begun.elapsed()),
+                (speaks_http2(&mut near).await, begun.elapsed()),
                 (want, want_after),
                 "{name}"
             );

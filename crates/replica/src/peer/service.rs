@@ -82,14 +82,6 @@ impl PeerService {
         Ok((Arc::clone(group), from))
     }
 
-    /// The same on a direct line.
-    pub(super) fn group_of_member(&self, caller: Caller) -> Result<Arc<Group>, Status> {
-        let group = self.group()?;
-        check_caller(group, caller)?;
-        check_member(group, caller.from)?;
-        Ok(Arc::clone(group))
-    }
-
     /// Answers a member's questions, with who asks, one after the other, over a stream that stays open.
     fn converse<Q, A, F, Answered>(
         &self,

@@ -65,8 +65,7 @@ async fn followers_respond(network: &HeldNetwork) {
 /// The old acknowledgements arrive one after the other. The first commits the entry, so the old leader sends its commit index to the
 /// other follower. The second must not count as the response to that later request.
 async fn old_acknowledgements_arrive(network: &HeldNetwork) {
-    // The read first asks a single follower, for one heartbeat interval.
-    sleep(Profile::Zone.timing().heartbeat + SETTLE).await;
+    sleep(SETTLE).await;
     for last in [1, 2] {
         network.hold(move |flow| {
             let is_released = flow.caller == OLD && flow.is_response && flow.callee <= last;
@@ -88,11 +87,6 @@ fn no_stale_read_when_old_acknowledgements_arrive_late() {
 
 quorate_types::when_sabotage! {
     use quorate_types::sabotage::{Bug, with};
-
-    #[test]
-    fn ignoring_the_followers_vote_would_be_noticed() {
-        assert!(with(Bug::VoteNotLookedAt, || reads_stale(followers_respond)));
-    }
 
     #[test]
     fn counting_a_response_for_later_requests_would_be_noticed() {

@@ -1,10 +1,10 @@
 //! Running replicas in one process, over memory: what a group does as a whole.
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod batching;
 mod behind;
 mod contact;
 mod deposed;
-mod direct;
 mod forward;
 mod group;
 mod harness;
@@ -16,5 +16,6 @@ mod members;
 mod order;
 mod paused;
 mod planning;
+mod reads;
 mod relocation;
 mod timestamps;

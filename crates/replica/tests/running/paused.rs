@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_host::{SystemClock, entropy};
 use quorate_replica::{Listed, Listeners, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
-use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore};
+use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use quorate_types::MemberName;
 use tokio::time::sleep;
 
@@ -22,9 +22,24 @@ pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
 
 /// Starts one replica for each profile, and makes the first one the leader.
 pub(crate) async fn cluster(network: &Arc<HeldNetwork>, profiles: &[Profile]) -> Vec<Replica> {
+    let stores: Vec<_> = profiles.iter().map(|_| store(&MemoryDisk::new())).collect();
+    cluster_on(network, profiles, &stores, SnapshotEvery::default()).await
+}
+
+pub(crate) fn store(disk: &MemoryDisk) -> Arc<dyn Store> {
+    Arc::new(MemoryStore::open(disk, MemoryLatency::default()).unwrap())
+}
+
+/// Like [`cluster`], on the given stores.
+pub(crate) async fn cluster_on(
+    network: &Arc<HeldNetwork>,
+    profiles: &[Profile],
+    stores: &[Arc<dyn Store>],
+    snapshot: SnapshotEvery,
+) -> Vec<Replica> {
     let mut replicas = Vec::new();
-    for index in 0..profiles.len() {
-        replicas.push(start(network, profiles, index).await);
+    for (index, store) in stores.iter().enumerate() {
+        replicas.push(start(network, profiles, index, Arc::clone(store), snapshot).await);
     }
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
     let first = until("a leader", || (0..profiles.len()).find(serves)).await;
@@ -47,7 +62,7 @@ fn listed(index: usize) -> Listed {
     }
 }
 
-async fn start(network: &Arc<HeldNetwork>, profiles: &[Profile], index: usize) -> Replica {
+pub(crate) async fn start(network: &Arc<HeldNetwork>, profiles: &[Profile], index: usize, store: Arc<dyn Store>, snapshot: SnapshotEvery) -> Replica {
     let (me, network) = (listed(index), network.host(index));
     let listeners = Listeners {
         liveness: network.listen(&me.liveness_address).await.unwrap(),
@@ -58,14 +73,13 @@ async fn start(network: &Arc<HeldNetwork>, profiles: &[Profile], index: usize) -
         name: me.name,
         listed: (0..profiles.len()).map(listed).collect(),
         profile: profiles[index],
-        snapshot: SnapshotEvery::default(),
+        snapshot,
         session_grace: Duration::from_secs(1),
         compaction: None,
         orphan_grace: None,
         kv_quota_bytes: u64::MAX,
         version: "test".to_owned(),
     };
-    let store = Arc::new(MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap());
     let clock = Arc::new(SystemClock);
     Replica::start(
         config.checked().unwrap(),

@@ -1,0 +1,47 @@
+//! Concurrent writes share batches, and none waits for a timer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_replica::machine::{AllocId, Command};
+use quorate_replica::{Profile, SnapshotEvery};
+use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
+use tokio::time::Instant;
+
+use crate::harness::soon;
+use crate::held_network::HeldNetwork;
+use crate::paused;
+
+const WRITES: u32 = 20;
+const SYNC: Duration = Duration::from_millis(1);
+
+/// Only disk syncs take simulated time here, so a write that lingers shows.
+#[test]
+fn a_write_waits_only_for_the_batches_before_it() {
+    paused::run(async {
+        let latency = MemoryLatency { min: SYNC, max: SYNC };
+        let open = |()| -> Arc<dyn Store> { Arc::new(MemoryStore::open(&MemoryDisk::new(), latency).unwrap()) };
+        let (network, profiles, stores) = (HeldNetwork::new(), [Profile::Zone; 3], [(); 3].map(open));
+        let replicas = &paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
+        let time_for = async |writers: usize| {
+            let begun = Instant::now();
+            let write = |writer: usize| async move {
+                for _ in 0..WRITES {
+                    let command = Command::AllocId(AllocId { count: 1 });
+                    let written = replicas[writer % 3].propose_anywhere(command, soon()).await;
+                    written.unwrap().0.unwrap();
+                }
+            };
+            join_all((0..writers).map(write)).await;
+            begun.elapsed()
+        };
+        // The first write at each replica registers it as a client.
+        time_for(3).await;
+        let alone = time_for(1).await;
+        for writers in [4, 16, 64] {
+            let together = time_for(writers).await;
+            assert!(together <= 4 * alone, "{writers} writers: {together:?}, one: {alone:?}");
+        }
+    });
+}

@@ -1,0 +1,106 @@
+//! Linearizable reads and lease renewals at every replica of three.
+
+use std::time::Duration;
+
+use quorate_replica::machine::Command;
+use quorate_replica::{Profile, SnapshotEvery};
+use quorate_store::{MemoryDisk, Vote};
+use quorate_types::Term;
+use tokio::time::{Instant, timeout};
+
+use crate::harness::{Group, PATIENCE, soon};
+use crate::held_network::HeldNetwork;
+use crate::paused;
+
+const LEASE: i64 = 7;
+const TTL_S: u64 = 600;
+const GRANT: Command = Command::GrantKvLease {
+    lease: LEASE,
+    ttl_s: TTL_S,
+};
+
+fn shortly() -> Instant {
+    Instant::now() + Duration::from_millis(200)
+}
+
+async fn assert_all_serve(group: &Group) {
+    let writer = group.replica(group.leader().await);
+    for node in group.nodes.values() {
+        let replica = &node.replica;
+        // Rejected from the second time on, but an entry all the same.
+        let (_, written) = writer.propose_anywhere(GRANT, soon()).await.unwrap();
+        let image = replica.read_anywhere(soon()).await.unwrap();
+        assert!(image.position() >= Some(written));
+
+        let begun = Instant::now();
+        let time = replica.renew_kv_lease(LEASE, soon()).await.unwrap().unwrap();
+        // The wire has whole milliseconds.
+        let slack = begun.elapsed() + Duration::from_millis(1);
+        assert!(time.left + slack >= Duration::from_secs(TTL_S), "{time:?}");
+        assert_eq!(replica.renew_kv_lease(LEASE + 1, soon()).await.unwrap(), None);
+    }
+}
+
+#[tokio::test]
+async fn the_survivors_serve_whichever_replica_dies() {
+    let mut group = Group::started(3).await;
+    assert_all_serve(&group).await;
+    for index in 0..3 {
+        group.crash(index);
+        assert_all_serve(&group).await;
+        group.start(index).await;
+        let ready = timeout(PATIENCE, group.replica(index).ready()).await;
+        ready.unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_leader_without_followers_confirms_nothing() {
+    let mut group = Group::started(3).await;
+    assert_all_serve(&group).await;
+    let leader = group.leader().await;
+    for follower in (0..3).filter(|index| *index != leader) {
+        group.crash(follower);
+    }
+    let replica = group.replica(leader);
+    assert!(replica.renew_kv_lease(LEASE, shortly()).await.is_err());
+    assert!(replica.read_anywhere(shortly()).await.is_err());
+}
+
+/// Whether a follower serves a read and a renewal when it has saved a vote for another candidate, and the rest of the
+/// replica has not noticed yet.
+fn serves_after_voting() -> [bool; 2] {
+    paused::run(async {
+        let stores = [(); 3].map(|()| paused::store(&MemoryDisk::new()));
+        let (network, profiles) = (HeldNetwork::new(), [Profile::Zone; 3]);
+        let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
+        let (follower, store) = (&replicas[1], &stores[1]);
+        follower.propose_anywhere(GRANT, soon()).await.unwrap().0.unwrap();
+        let serves = async || {
+            let read = follower.read_anywhere(shortly()).await;
+            let renewed = follower.renew_kv_lease(LEASE, shortly()).await;
+            [read.is_ok(), renewed.is_ok()]
+        };
+        assert_eq!(serves().await, [true, true], "before the vote");
+        let later = Vote {
+            term: Term(1_000),
+            committed: false,
+            ..store.log_state().vote.unwrap()
+        };
+        store.save_vote(later, Box::new(Result::unwrap));
+        serves().await
+    })
+}
+
+#[test]
+fn a_follower_that_has_voted_for_another_ignores_the_old_leader() {
+    assert_eq!(serves_after_voting(), [false, false]);
+}
+
+quorate_types::when_sabotage! {
+    #[test]
+    fn ignoring_the_followers_vote_would_be_noticed() {
+        use quorate_types::sabotage::{Bug, with};
+        assert_eq!(with(Bug::VoteNotLookedAt, serves_after_voting), [true, true]);
+    }
+}
