@@ -117,6 +117,7 @@ impl Host {
         let mut stop = self.stop.clone();
         tokio::select! {
             () = self.watch(&coordinator) => {}
+            () = load::large_values(self.name, coordinator.replica(), &self.oracle), if self.shape.is_bulky => {}
             fault = coordinator.fault() => {
                 let what = format!("{} stopped by a fault: {}", self.name, chain(&*fault));
                 let ended = match &*fault {
@@ -311,6 +312,7 @@ fn start(sim: &mut turmoil::Sim<'_>, shape: Shape, oracle: &Oracle) -> Victims {
         latency_max: shape.latency_max,
         network_is_safe: shape.network_is_safe,
         spares_leaders: shape.spares_leaders,
+        is_bulky: shape.is_bulky,
     }
 }
 

@@ -4,7 +4,7 @@
 //! writes, flushes, compacts, indexes and loads; machines with data, query and index nodes; takers of ids and timestamps; watchers; an
 //! operator; and programs that take the cluster for an etcd. Meanwhile processes are killed or stand still, machines lose power in the
 //! middle of a write, volumes are lost, replicas stop in order, are removed and come back, the network splits in both directions and in
-//! one, loses or holds messages or is slow, disks stall and fail, clocks jump, and liveness links are cut or lied to. Then everything
+//! one, loses or holds messages, is slow or congested, disks stall and fail, clocks jump, and liveness links are cut or lied to. Then everything
 //! heals. Checked are:
 //!
 //! - what clients were told: no acknowledged write is lost, none is done twice, no read is stale ([`oracle`]);

@@ -11,7 +11,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream};
@@ -21,6 +21,9 @@ use turmoil::net::{TcpListener, TcpStream};
 
 /// Where every replica's liveness listener is.
 pub(crate) const LIVENESS_PORT: u16 = 2382;
+const PEER_PORT: u16 = 2380;
+/// What one connection can have in the queue of a congested link.
+const QUEUED_BYTES_MAX: usize = 16 * 1024;
 /// How often a connection under a rule looks whether the rule still holds.
 const LOOK: Duration = Duration::from_millis(10);
 /// How long a refusal is on its way.
@@ -45,6 +48,16 @@ struct State {
     cuts: u64,
     /// Machines that live without the process.
     without_process: BTreeSet<IpAddr>,
+    congested: Option<Congested>,
+}
+
+/// A link that carries all calls from one host to its peers.
+#[derive(Debug)]
+struct Congested {
+    host: IpAddr,
+    bytes_per_second: u32,
+    /// In simulated time.
+    busy_until: Duration,
 }
 
 /// What holds on the network now; shared by all hosts and by the faults.
@@ -62,6 +75,29 @@ impl Rules {
 
     pub(crate) fn clear_links(&self) {
         self.lock().links.clear();
+    }
+
+    pub(crate) fn limit(&self, host: IpAddr, bytes_per_second: u32) {
+        self.lock().congested = Some(Congested {
+            host,
+            bytes_per_second,
+            busy_until: Duration::ZERO,
+        });
+    }
+
+    pub(crate) fn clear_limit(&self) {
+        self.lock().congested = None;
+    }
+
+    /// Queues `bytes` if the link is congested, and returns how long they take to leave.
+    fn enqueue(&self, from: IpAddr, to: SocketAddr, bytes: usize) -> Option<Duration> {
+        let mut state = self.lock();
+        let link = state.congested.as_mut();
+        let link = link.filter(|link| link.host == from && to.port() == PEER_PORT)?;
+        let now = turmoil::sim_elapsed()?;
+        link.busy_until =
+            link.busy_until.max(now) + Duration::from_secs(bytes as u64) / link.bytes_per_second;
+        Some(link.busy_until - now)
     }
 
     pub(crate) fn cut(&self, one: IpAddr, other: IpAddr) {
@@ -154,6 +190,7 @@ impl Network for SimNetwork {
                 to,
                 rules,
                 look: None,
+                queued: None,
                 broken: false,
             }))
         })
@@ -179,13 +216,15 @@ impl Listen for Bound {
     }
 }
 
-/// A dialled connection that obeys the rules for liveness links.
+/// A dialled connection that obeys the rules for liveness links and for congestion.
 struct Ruled {
     inner: TcpStream,
     from: IpAddr,
     to: SocketAddr,
     rules: Rules,
     look: Option<Pin<Box<Sleep>>>,
+    /// The length of the write that waits in the queue of a congested link, and when it leaves.
+    queued: Option<(usize, Pin<Box<Sleep>>)>,
     /// Bytes were lost under a rule, so the connection cannot go on after it.
     broken: bool,
 }
@@ -205,6 +244,22 @@ impl Ruled {
         rule?;
         self.broken = true;
         Some(Poll::Pending)
+    }
+
+    /// Waits until the link has capacity, and returns how many of `bytes` may be written.
+    fn poll_capacity(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<usize> {
+        if self.queued.is_none() {
+            let length = bytes.min(QUEUED_BYTES_MAX);
+            let wait = self.rules.enqueue(self.from, self.to, length);
+            self.queued = wait.map(|wait| (length, Box::pin(sleep(wait))));
+        }
+        let Some((length, leaves)) = &mut self.queued else {
+            return Poll::Ready(bytes);
+        };
+        ready!(leaves.as_mut().poll(cx));
+        let length = bytes.min(*length);
+        self.queued = None;
+        Poll::Ready(length)
     }
 
     fn look_again(&mut self, cx: &mut Context<'_>) {
@@ -235,7 +290,10 @@ impl AsyncWrite for Ruled {
             Some(Poll::Ready(error)) => Poll::Ready(Err(error)),
             // Taken and lost.
             Some(Poll::Pending) => Poll::Ready(Ok(bytes.len())),
-            None => Pin::new(&mut self.inner).poll_write(cx, bytes),
+            None => {
+                let length = ready!(self.poll_capacity(cx, bytes.len()));
+                Pin::new(&mut self.inner).poll_write(cx, &bytes[..length])
+            }
         }
     }
 

@@ -20,6 +20,8 @@ pub(crate) struct Shape {
     pub(crate) spares_leaders: bool,
     /// Voters are removed and come back.
     pub(crate) changes_members: bool,
+    /// Large values are written, and links get congested. Not in every run, because a large state has few snapshots.
+    pub(crate) is_bulky: bool,
 }
 
 impl Shape {
@@ -49,6 +51,7 @@ impl Shape {
             network_is_safe: seed % 5 == 3,
             spares_leaders,
             changes_members: seed % 3 == 2 && !spares_leaders,
+            is_bulky: seed % 5 == 2,
         }
     }
 }

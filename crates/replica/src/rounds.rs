@@ -83,7 +83,10 @@ mod tests {
         assert_eq!(batches.next_up_to(3).now_or_never(), Some(vec![1, 2, 3]));
         assert_eq!(batches.next().now_or_never(), Some((4..=20).collect()));
         queue.join(21).unwrap();
-        let mut batch = batches.next().now_or_never().expect("no wait after a large batch");
+        let mut batch = batches
+            .next()
+            .now_or_never()
+            .expect("no wait after a large batch");
         queue.join(22).unwrap();
         batches.add_to(&mut batch);
         assert_eq!(batch, [21, 22]);

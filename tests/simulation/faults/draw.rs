@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::{Broken, Faults, SLOW, WIPED};
+use super::{Broken, CONGESTED_BYTES_PER_SECOND, Faults, SLOW, WIPED};
 
 /// How far a clock goes wrong at most, milliseconds. Log time follows one that is ahead, and then stands still until the others have
 /// caught up.
@@ -67,6 +67,13 @@ impl Faults {
                     until = now + Duration::from_millis(self.rng.random_range(1..20));
                 }
                 (self.cut_something(sim, host), Broken::Cut)
+            }
+            58..=64 if !spares_network && self.victims.is_bulky => {
+                self.victims
+                    .rules
+                    .limit(sim.lookup(name), CONGESTED_BYTES_PER_SECOND);
+                until += Duration::from_secs(2);
+                (format!("the link of {name} is congested"), Broken::Congested)
             }
             56..=60 if !spares_network => {
                 for other in self.others(host, false) {

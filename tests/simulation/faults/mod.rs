@@ -22,6 +22,8 @@ use super::phases;
 const FIRST_AT: Duration = Duration::from_secs(2);
 /// How long a message takes at most while the network is slow.
 const SLOW: Duration = Duration::from_millis(90);
+/// The bandwidth of a congested link.
+const CONGESTED_BYTES_PER_SECOND: u32 = 300_000;
 /// Clocks that are right are this far apart at most, either way, milliseconds.
 const SKEW_MS: i64 = 300;
 
@@ -43,6 +45,8 @@ pub(crate) struct Victims {
     pub(crate) network_is_safe: bool,
     /// Nothing happens in this run but to liveness links.
     pub(crate) spares_leaders: bool,
+    /// Large values are written in this run, so links can get congested.
+    pub(crate) is_bulky: bool,
 }
 
 /// One replica.
@@ -80,6 +84,8 @@ enum Broken {
     Held(usize),
     /// Messages take long.
     Slow,
+    /// One replica's calls to its peers share a link with little bandwidth.
+    Congested,
     /// Liveness links are cut or lied to.
     Links,
     /// The disk answers when this is over.
@@ -104,6 +110,7 @@ impl Broken {
             Self::Cut => "network cut: whole, in part, or in one direction",
             Self::Held(_) => "messages held",
             Self::Slow => "network slow",
+            Self::Congested => "link congested",
             Self::Links => "liveness links cut, or lied to about a process that lives",
             Self::Stalled(_) => "disk stalls",
             Self::Paused(_) => "process stands still",
@@ -127,7 +134,7 @@ impl Broken {
     fn is_of_network(self) -> bool {
         matches!(
             self,
-            Self::PowerLost(_) | Self::Cut | Self::Held(_) | Self::Slow | Self::Paused(_)
+            Self::PowerLost(_) | Self::Cut | Self::Held(_) | Self::Slow | Self::Congested | Self::Paused(_)
         )
     }
 }
@@ -274,6 +281,10 @@ impl Faults {
             Broken::Slow => {
                 self.note(sim, "the network is quick again");
                 sim.set_max_message_latency(self.victims.latency_max);
+            }
+            Broken::Congested => {
+                self.note(sim, "the link has its bandwidth again");
+                self.victims.rules.clear_limit();
             }
             Broken::Links => {
                 self.note(sim, "liveness links heal");

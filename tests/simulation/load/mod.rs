@@ -3,6 +3,7 @@
 mod catalog;
 mod channel;
 mod keys;
+mod large;
 mod operator;
 mod owner;
 mod watcher;
@@ -18,6 +19,7 @@ use super::oracle::Oracle;
 use super::phases;
 
 pub(crate) use catalog::{CLIENTS, READERS};
+pub(crate) use large::large_values;
 
 /// Machines with workers on them.
 pub(crate) const MACHINES: usize = 2;

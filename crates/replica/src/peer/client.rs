@@ -1,9 +1,9 @@
 //! Calling other replicas: openraft's network traits over gRPC.
 //!
-//! Promises: one connection per peer for everything small and urgent, a second one for snapshots, and a third for what is
-//! forwarded to a leader, so that neither a large transfer nor a crowd of clients ever delays a heartbeat or a vote; each is
-//! dialled at first use and again after each loss. Timeouts are openraft's
-//! for single calls; a stream lives until either side ends it or HTTP/2 pings find the peer gone.
+//! There are three connections to each peer, so that neither a large transfer nor many clients can delay a heartbeat:
+//! one for heartbeats, votes and other small calls, one for log entries and snapshots, and one for forwarded requests.
+//! Each is dialled at first use and again after each loss. openraft times single calls out. A stream lives until either
+//! side ends it or HTTP/2 pings find the peer gone.
 
 #![allow(
     clippy::result_large_err,
@@ -108,16 +108,18 @@ impl Peers {
         Arc::clone(&self.network)
     }
 
-    /// Opens the connection for small and urgent calls now instead of at the first of them.
+    /// Opens the connections that a failover needs, ahead of their first use.
     pub(crate) async fn connect(self: Arc<Self>, member: Member) {
         let Ok(peer) = self.get(&member) else {
             return;
         };
-        let question = peer.request(wire::IdentifyRequest {
-            name: member.name.to_string(),
-        });
-        // Only the connection matters; whoever calls next meets what is wrong with it.
-        let _ = timeout(CONNECT_TIMEOUT, peer.urgent().identify(question)).await;
+        for mut client in [peer.urgent(), peer.bulk()] {
+            let request = peer.request(wire::IdentifyRequest {
+                name: member.name.to_string(),
+            });
+            // Only the connection matters. If it has failed, the next call reports that.
+            let _ = timeout(CONNECT_TIMEOUT, client.identify(request)).await;
+        }
     }
 }
 
@@ -179,7 +181,7 @@ impl Peer {
         self.urgent.clone()
     }
 
-    /// The connection for snapshots.
+    /// The connection for log entries and snapshots.
     pub(crate) fn bulk(&self) -> WireClient<Channel> {
         self.bulk.clone()
     }
@@ -211,6 +213,8 @@ pub(crate) struct RaftClient {
     /// As openraft knew it when it made this client.
     member: Member,
     heartbeats: Exchange<wire::AppendRequest, wire::AppendResponse>,
+    /// Stays true if openraft cancels a heartbeat before its response.
+    awaits_heartbeat: bool,
 }
 
 impl RaftClient {
@@ -219,7 +223,31 @@ impl RaftClient {
             network,
             member,
             heartbeats: Exchange::default(),
+            awaits_heartbeat: false,
         }
+    }
+
+    /// Sends a request without entries over the urgent connection.
+    async fn heartbeat(
+        &mut self,
+        peer: &Arc<Peer>,
+        request: AppendEntriesRequest<TypeConfig>,
+        interval: Duration,
+    ) -> Result<StreamAppendResult<TypeConfig>, Status> {
+        // This one was queued behind a heartbeat that timed out. The leader may have lost its majority and fallen
+        // silent since, and sending it would delay the election. Otherwise the next one follows soon.
+        if std::mem::take(&mut self.awaits_heartbeat) {
+            return Err(Status::unavailable("the previous heartbeat timed out"));
+        }
+        let (request, mut client) = (convert::to_append(request), peer.urgent());
+        let call = |request| async move { client.append(request).await };
+        self.awaits_heartbeat = true;
+        let response = self
+            .heartbeats
+            .ask_repeating(peer, request, Some(interval), call)
+            .await;
+        self.awaits_heartbeat = false;
+        convert::from_append_result(response?)
     }
 
     /// The peer where it is now: openraft keeps its clients when a member moves.
@@ -240,7 +268,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -265,12 +293,8 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 false => None,
             };
             if matches!(next, Some(None)) {
-                let mut client = peer.urgent();
-                let call = |request| async move { client.append(request).await };
-                let answer = self.heartbeats.ask(&peer, convert::to_append(first), call).await;
-                let answer = answer
-                    .and_then(convert::from_append_result)
-                    .map_err(unreachable)?;
+                let answer = self.heartbeat(&peer, first, option.hard_ttl()).await;
+                let answer = answer.map_err(unreachable)?;
                 return Ok(stream::iter([Ok(answer)]).boxed() as BoxStream<'s, _>);
             }
             let next = stream::iter(next.flatten());
@@ -279,7 +303,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 .chain(input)
                 .map(convert::to_append);
             let response = peer
-                .urgent()
+                .bulk()
                 .append(peer.request(requests))
                 .await
                 .map_err(unreachable)?;

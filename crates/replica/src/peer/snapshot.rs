@@ -1,4 +1,4 @@
-//! Shipping a snapshot to a follower: in chunks, on a connection of its own, from where an earlier transfer stopped.
+//! Shipping a snapshot to a follower: in chunks, on the bulk connection, from where an earlier transfer stopped.
 //!
 //! Promises: the receiver's disk says how much of this very snapshot it has, the sender goes on from there; chunks are
 //! bounded and the receiver's pace holds the sender back; nothing is installed before the whole file was checked.
@@ -17,8 +17,8 @@ use super::{convert, wire};
 use crate::raft::state;
 use crate::raft::types::{Raft, Vote};
 
-/// Bytes of one chunk: large enough to be quick, small enough not to hold up what shares the receiver's memory.
-const CHUNK_BYTES: usize = 1024 * 1024;
+/// Bytes of one chunk. A broken transfer resumes at a chunk, so one must cross a slow link quickly.
+const CHUNK_BYTES: usize = 512 * 1024;
 
 fn to_id(id: &SnapshotId) -> wire::SnapshotId {
     wire::SnapshotId {

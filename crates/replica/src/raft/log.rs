@@ -29,6 +29,10 @@ use tokio::sync::oneshot;
 use super::membership;
 use super::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
 
+/// Bytes of entries in one append request, unless a single entry is larger. A request is the unit of progress: it is
+/// sent again in full after a broken connection or a mismatch, so it must cross a slow link quickly.
+const REQUEST_BYTES_MAX: usize = 512 * 1024;
+
 /// The adapter; openraft clones it for each replication stream.
 #[derive(Clone)]
 pub(crate) struct RaftLog {
@@ -40,11 +44,11 @@ impl RaftLog {
         Self { store }
     }
 
-    /// Entries of `[from, to)`, at least one if there is one, and about [`APPEND_BYTES_MAX`] of payload at most.
-    async fn page(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
+    /// Entries of `[from, to)`, at least one if there is one, and about `bytes_max` of payload at most.
+    async fn page(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self
             .store
-            .read(from, to, APPEND_BYTES_MAX)
+            .read(from, to, bytes_max)
             .await
             .map_err(io::Error::other)?;
         entries.into_iter().map(from_stored).collect()
@@ -130,7 +134,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         let (mut from, to) = bounds(&range);
         let mut entries = Vec::new();
         while from < to {
-            let page = self.page(from, to).await?;
+            let page = self.page(from, to, APPEND_BYTES_MAX).await?;
             let Some(last) = page.last() else { break };
             from = last.index() + 1;
             entries.extend(page);
@@ -152,7 +156,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
             let log = log.clone();
             async move {
                 let from = from.filter(|from| *from < to)?;
-                match log.page(from, to).await {
+                match log.page(from, to, APPEND_BYTES_MAX).await {
                     Ok(page) => {
                         let next = page.last().map(|last| last.index() + 1)?;
                         Some((page.into_iter().map(Ok).collect::<Vec<_>>(), Some(next)))
@@ -169,7 +173,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.page(start, end).await
+        self.page(start, end, REQUEST_BYTES_MAX).await
     }
 }
 

@@ -1,6 +1,6 @@
-//! The async runtime as openraft sees it: tokio, with randomness that a simulation can seed.
+//! The async runtime as openraft sees it: tokio, with seedable randomness and longer timeouts for peer calls.
 //!
-//! openraft draws election timeouts from its runtime's generator. Everything else is tokio's own.
+//! openraft draws election timeouts from its runtime's generator, which a simulation must be able to seed.
 
 use std::fmt;
 use std::future::Future;
@@ -11,7 +11,13 @@ use openraft::impls::TokioRuntime;
 use openraft_rt::{AsyncRuntime, OptionalSend};
 use quorate_host::entropy::{self, Entropy};
 
-/// See the module.
+/// Workaround: openraft discards a heartbeat response that takes longer than one heartbeat interval, and has no setting
+/// for this. Behind a congested link every response is that late, so a healthy leader would lose its lease. With this
+/// factor a response counts for about as long as the lease lasts. openraft's only other uses of `timeout` are vote and
+/// transfer calls, where a late response is harmless, and the wait for its own fatal error.
+const TIMEOUT_FACTOR: u32 = 10;
+
+/// tokio, adapted for openraft.
 pub(crate) struct Runtime(TokioRuntime);
 
 impl fmt::Debug for Runtime {
@@ -53,7 +59,7 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        TokioRuntime::timeout(duration.saturating_mul(TIMEOUT_FACTOR), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

@@ -21,7 +21,8 @@ const SYNC: Duration = Duration::from_millis(1);
 fn a_write_waits_only_for_the_batches_before_it() {
     paused::run(async {
         let latency = MemoryLatency { min: SYNC, max: SYNC };
-        let open = |()| -> Arc<dyn Store> { Arc::new(MemoryStore::open(&MemoryDisk::new(), latency).unwrap()) };
+        let open =
+            |()| -> Arc<dyn Store> { Arc::new(MemoryStore::open(&MemoryDisk::new(), latency).unwrap()) };
         let (network, profiles, stores) = (HeldNetwork::new(), [Profile::Zone; 3], [(); 3].map(open));
         let replicas = &paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
         let time_for = async |writers: usize| {
@@ -41,7 +42,10 @@ fn a_write_waits_only_for_the_batches_before_it() {
         let alone = time_for(1).await;
         for writers in [4, 16, 64] {
             let together = time_for(writers).await;
-            assert!(together <= 4 * alone, "{writers} writers: {together:?}, one: {alone:?}");
+            assert!(
+                together <= 4 * alone,
+                "{writers} writers: {together:?}, one: {alone:?}"
+            );
         }
     });
 }

@@ -1,13 +1,15 @@
-//! A network in memory on which a test can hold back the bytes of chosen connections, and deliver them later.
+//! A network in memory on which a test can hold back the bytes of chosen connections, or limit their bandwidth.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
@@ -21,10 +23,18 @@ pub(crate) struct Flow {
 
 type IsHeld = Box<dyn Fn(Flow) -> bool + Send + Sync>;
 
+/// A link that carries everything that one host sends, in the order in which it was sent.
+struct Uplink {
+    host: usize,
+    bytes_per_second: f64,
+    busy_until: Instant,
+}
+
 pub(crate) struct HeldNetwork {
     /// By address: the listening host and its backlog.
     listeners: Mutex<BTreeMap<String, (usize, mpsc::UnboundedSender<DuplexStream>)>>,
     is_held: watch::Sender<IsHeld>,
+    uplink: Arc<Mutex<Option<Uplink>>>,
 }
 
 impl HeldNetwork {
@@ -32,12 +42,22 @@ impl HeldNetwork {
         Arc::new(Self {
             listeners: Mutex::default(),
             is_held: watch::Sender::new(Box::new(|_| false)),
+            uplink: Arc::default(),
         })
     }
 
     /// Holds exactly these flows from now on.
     pub(crate) fn hold(&self, is_held: impl Fn(Flow) -> bool + Send + Sync + 'static) {
         drop(self.is_held.send_replace(Box::new(is_held)));
+    }
+
+    /// From now on, all that `host` sends shares this bandwidth. Each busy connection has up to 64 KiB in the queue.
+    pub(crate) fn limit(&self, host: usize, bytes_per_second: f64) {
+        *self.uplink.lock().unwrap() = Some(Uplink {
+            host,
+            bytes_per_second,
+            busy_until: Instant::now(),
+        });
     }
 
     /// The network as one host sees it.
@@ -57,7 +77,13 @@ impl HeldNetwork {
                 callee,
                 is_response,
             };
-            tokio::spawn(deliver(from, to, flow, self.is_held.subscribe()));
+            tokio::spawn(deliver(
+                from,
+                to,
+                flow,
+                self.is_held.subscribe(),
+                Arc::clone(&self.uplink),
+            ));
         }
         Some(dialled)
     }
@@ -68,6 +94,7 @@ async fn deliver(
     mut to: WriteHalf<DuplexStream>,
     flow: Flow,
     mut is_held: watch::Receiver<IsHeld>,
+    uplink: Arc<Mutex<Option<Uplink>>>,
 ) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
@@ -75,6 +102,24 @@ async fn deliver(
         let is_open = is_held.wait_for(|is_held| !is_held(flow)).await.is_ok();
         if length == 0 || !is_open {
             return to.shutdown().await;
+        }
+        let sender = if flow.is_response {
+            flow.callee
+        } else {
+            flow.caller
+        };
+        let arrival = uplink
+            .lock()
+            .unwrap()
+            .as_mut()
+            .filter(|link| link.host == sender)
+            .map(|link| {
+                let takes = Duration::from_secs_f64(length as f64 / link.bytes_per_second);
+                link.busy_until = link.busy_until.max(Instant::now()) + takes;
+                link.busy_until
+            });
+        if let Some(arrival) = arrival {
+            sleep_until(arrival).await;
         }
         to.write_all(&buffer[..length]).await?;
     }

@@ -3,6 +3,7 @@
 
 mod batching;
 mod behind;
+mod congested;
 mod contact;
 mod deposed;
 mod forward;

@@ -62,7 +62,13 @@ fn listed(index: usize) -> Listed {
     }
 }
 
-pub(crate) async fn start(network: &Arc<HeldNetwork>, profiles: &[Profile], index: usize, store: Arc<dyn Store>, snapshot: SnapshotEvery) -> Replica {
+pub(crate) async fn start(
+    network: &Arc<HeldNetwork>,
+    profiles: &[Profile],
+    index: usize,
+    store: Arc<dyn Store>,
+    snapshot: SnapshotEvery,
+) -> Replica {
     let (me, network) = (listed(index), network.host(index));
     let listeners = Listeners {
         liveness: network.listen(&me.liveness_address).await.unwrap(),

@@ -1,0 +1,93 @@
+//! A follower catches up over a slow link that carries all of the leader's traffic, and the leader keeps serving.
+
+use std::time::Duration;
+
+use quorate_replica::machine::{Command, KvOp, KvPut, KvTxn};
+use quorate_replica::{Profile, SnapshotEvery};
+use quorate_store::MemoryDisk;
+use tokio::time::{Instant, sleep};
+
+use crate::harness::{soon, until};
+use crate::held_network::HeldNetwork;
+use crate::paused;
+
+const PROFILES: [Profile; 3] = [Profile::Zone; 3];
+const BEHIND: usize = 2;
+/// What the follower lacks.
+const BYTES: usize = 6_000_000;
+/// A heartbeat then waits in the link's queue for up to 130 ms, which is more than two heartbeat intervals.
+const BYTES_PER_SECOND: f64 = 500_000.0;
+
+fn put(key: usize, bytes: usize) -> Command {
+    let put = KvPut {
+        key: key.to_string().into(),
+        value: vec![7; bytes].into(),
+        lease: 0,
+        prev_kv: false,
+        ignore_value: false,
+        ignore_lease: false,
+    };
+    Command::Kv(KvTxn {
+        compares: Vec::new(),
+        success: vec![KvOp::Put(put)],
+        failure: Vec::new(),
+    })
+}
+
+/// Lets a follower miss `values` writes and catch up. Returns whether it received a snapshot.
+fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
+    paused::run(async {
+        let (network, disks) = (HeldNetwork::new(), [(); 3].map(|()| MemoryDisk::new()));
+        let stores = disks.each_ref().map(paused::store);
+        let replicas = paused::cluster_on(&network, &PROFILES, &stores, snapshot).await;
+        let leader = &replicas[0];
+        replicas[BEHIND].stop().await;
+        let mut last = None;
+        for key in 0..values {
+            let written = leader.propose(&put(key, BYTES / values), None, soon()).await;
+            last = Some(written.unwrap().index);
+        }
+        sleep(Duration::from_secs(1)).await;
+        let term = leader.leadership().borrow().term;
+
+        network.limit(0, BYTES_PER_SECOND);
+        let (begun, store) = (Instant::now(), paused::store(&disks[BEHIND]));
+        let never = SnapshotEvery::default();
+        let follower = paused::start(&network, &PROFILES, BEHIND, store.clone(), never).await;
+        until("the follower's Raft runs", || follower.identity()).await;
+        let transfer = Duration::from_secs_f64(BYTES as f64 / BYTES_PER_SECOND);
+        while follower.status().applied < last {
+            assert!(begun.elapsed() < 2 * transfer, "the follower makes no progress");
+            let deadline = Instant::now() + Duration::from_secs(1);
+            leader.read(deadline).await.expect("the leader serves reads");
+            let written = leader.propose(&put(values, 1), None, deadline).await;
+            written.expect("the leader serves writes");
+            // Long enough for the leader's lease to depend on heartbeats alone.
+            sleep(Duration::from_secs(2)).await;
+        }
+        assert!(begun.elapsed() > transfer / 2, "the link was not slow");
+        follower.read_anywhere(soon()).await.unwrap();
+        assert_eq!(
+            replicas[1].leadership().borrow().term,
+            term,
+            "there was an election"
+        );
+        store.snapshot().is_some()
+    })
+}
+
+#[test]
+fn large_entries_cross_a_slow_link_without_an_election() {
+    assert!(!catch_up(6, SnapshotEvery::default()));
+}
+
+#[test]
+fn a_snapshot_crosses_a_slow_link_without_an_election() {
+    assert!(catch_up(
+        300,
+        SnapshotEvery {
+            entries: 290,
+            keep: 0
+        }
+    ));
+}

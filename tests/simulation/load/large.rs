@@ -1,0 +1,45 @@
+//! Large values, written at each replica, so that appends and snapshots take many packets and fill a congested link.
+
+use std::time::Duration;
+
+use quorate::{Readiness, Replica};
+use quorate_host::entropy;
+use quorate_machine::{Command, KvOp, KvPut, KvTxn};
+use tokio::time::{Instant, sleep};
+
+use super::super::oracle::Oracle;
+use super::super::phases;
+use super::{CALL_TIMEOUT, between_ms, now, serves_from};
+
+const BYTES_MAX: u64 = 600_000;
+/// A replica that has just started may not be a member yet.
+const STARTUP: Duration = Duration::from_secs(2);
+
+/// Writes until the load ends, and never returns. The replicas' digests show whether all have the same values.
+pub(crate) async fn large_values(name: &'static str, replica: &Replica, oracle: &Oracle) {
+    sleep(STARTUP).await;
+    while now() < phases::load_until() {
+        let put = KvPut {
+            key: format!("large/{name}").into(),
+            value: vec![7; (entropy::random_u64() % BYTES_MAX) as usize].into(),
+            lease: 0,
+            prev_kv: false,
+            ignore_value: false,
+            ignore_lease: false,
+        };
+        let command = Command::Kv(KvTxn {
+            compares: Vec::new(),
+            success: vec![KvOp::Put(put)],
+            failure: Vec::new(),
+        });
+        let must_succeed = now() >= serves_from() && replica.readiness() == Readiness::Ready;
+        let written = replica
+            .propose_anywhere(command, Instant::now() + CALL_TIMEOUT)
+            .await;
+        if must_succeed && !matches!(written, Ok((Ok(_), _))) {
+            oracle.violation(format!("{name} cannot write a large value: {written:?}"));
+        }
+        sleep(between_ms(1_000, 4_000)).await;
+    }
+    std::future::pending().await
+}
