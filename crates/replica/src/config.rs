@@ -60,9 +60,11 @@ pub struct Listed {
     pub name: MemberName,
     /// `host:port` at which other replicas reach it for Raft traffic.
     pub peer_address: String,
-    /// `host:port` for liveness links, the connections by which other replicas detect that it crashed.
+    /// `host:port` for liveness links, the connections by which other replicas detect that it crashed. If it
+    /// equals `peer_address`, both share one port.
     pub liveness_address: String,
-    /// `host:port` for clients.
+    /// `host:port` for clients. When a replica starts, this may be empty for the others; they report it when the
+    /// cluster forms.
     pub client_address: String,
 }
 
@@ -123,7 +125,19 @@ impl ReplicaConfig {
     ///
     /// # Errors
     /// [`ConfigError`] says what to change.
-    pub fn checked(mut self) -> Result<Self, ConfigError> {
+    pub fn checked(self) -> Result<Self, ConfigError> {
+        self.check(false)
+    }
+
+    /// Like [`Self::checked`], but the client addresses of other replicas may be empty.
+    ///
+    /// # Errors
+    /// [`ConfigError`] says what to change.
+    pub fn checked_for_start(self) -> Result<Self, ConfigError> {
+        self.check(true)
+    }
+
+    fn check(mut self, can_ask_peers: bool) -> Result<Self, ConfigError> {
         if self.joins && self.listed.len() < 2 {
             return Err(ConfigError::NobodyToJoin);
         }
@@ -139,11 +153,12 @@ impl ReplicaConfig {
         }
         let mut seen = BTreeSet::new();
         for listed in &self.listed {
-            for address in [
-                &listed.peer_address,
-                &listed.liveness_address,
-                &listed.client_address,
-            ] {
+            let mut addresses = vec![&listed.peer_address, &listed.liveness_address];
+            addresses.dedup();
+            if !(can_ask_peers && listed.client_address.is_empty() && listed.name != self.name) {
+                addresses.push(&listed.client_address);
+            }
+            for address in addresses {
                 check_address(address).map_err(|cause| ConfigError::Address {
                     name: listed.name.clone(),
                     cause,
@@ -200,6 +215,18 @@ mod tests {
             ..config("d", &["a", "b", "c", "d"])
         };
         assert!(joins.checked().is_ok());
+    }
+
+    #[test]
+    fn only_a_starting_replica_may_omit_client_addresses_and_not_its_own() {
+        let mut three = config("a", &["a", "b", "c"]);
+        three.listed[1].liveness_address = "b:2380".to_owned();
+        assert!(three.clone().checked().is_ok());
+        three.listed[1].client_address.clear();
+        assert!(three.clone().checked_for_start().is_ok());
+        assert!(three.clone().checked().is_err());
+        three.listed[0].client_address.clear();
+        assert!(three.checked_for_start().is_err());
     }
 
     #[test]

@@ -29,6 +29,8 @@ pub(crate) struct Answer {
     pub(crate) members_index: u64,
     /// They are committed.
     pub(crate) members_settled: bool,
+    /// Empty from release 0.1.0.
+    pub(crate) client_address: String,
 }
 
 /// Asks the replica `name` at `address` who it is.
@@ -58,6 +60,7 @@ pub(crate) async fn ask(
         listed: answer.listed,
         members_index: answer.members_index,
         members_settled: answer.members_settled,
+        client_address: answer.client_address,
     })
 }
 

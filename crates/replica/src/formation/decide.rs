@@ -87,12 +87,24 @@ pub(super) fn decide(
         .map(NodeId)
         .zip(listed)
         .map(|(node, listed)| {
-            let incarnation = answers
-                .get(&listed.name)
-                .map_or(incarnation, |answer| answer.incarnation);
-            (node, member(node, listed, incarnation))
+            let answer = answers.get(&listed.name);
+            let mut member = member(
+                node,
+                listed,
+                answer.map_or(incarnation, |answer| answer.incarnation),
+            );
+            if let Some(answer) = answer.filter(|_| listed.client_address.is_empty()) {
+                member.client_address.clone_from(&answer.client_address);
+            }
+            (node, member)
         })
         .collect();
+    if let Some(member) = members.values().find(|member| member.client_address.is_empty()) {
+        return Verdict::Wait(format!(
+            "waiting for the client address of {}, whose release does not report it; upgrade it",
+            member.name
+        ));
+    }
     let node = members
         .values()
         .find(|member| member.name == *me)
@@ -232,6 +244,7 @@ mod tests {
             listed,
             members_index: 0,
             members_settled: false,
+            client_address: String::new(),
         }
     }
 
@@ -268,6 +281,33 @@ mod tests {
             directory: None,
         };
         decide(&me, &listed(&["a", "b", "c"]), &answers, &missing)
+    }
+
+    #[test]
+    fn a_client_address_that_the_list_lacks_comes_from_the_peer() {
+        let mut list = listed(&["a", "b", "c"]);
+        list[1].client_address.clear();
+        let me = Me {
+            name: &name("a"),
+            incarnation: MINE,
+            joins: false,
+            directory: None,
+        };
+        let decide_with = |reported: &str| {
+            let answers = [("b", 0xb), ("c", 0xc)].map(|(who, incarnation)| {
+                let mut answer = empty(incarnation);
+                answer.client_address = reported.to_owned();
+                (name(who), answer)
+            });
+            decide(&me, &list, &answers.into(), &[])
+        };
+        let Verdict::Place(place) = decide_with("reported:9") else {
+            panic!("they form a cluster");
+        };
+        let members = place.initial.expect("the first members").into_values();
+        let addresses: Vec<_> = members.map(|member| member.client_address).collect();
+        assert_eq!(addresses, ["a:3", "reported:9", "c:3"]);
+        assert!(matches!(decide_with(""), Verdict::Wait(why) if why.contains("client address of b")));
     }
 
     /// The cluster that `a`, `b` and `c` with these directories form.

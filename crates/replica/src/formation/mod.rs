@@ -147,7 +147,9 @@ impl Formed {
 
     /// What this replica answers to those who ask who it is.
     pub(crate) fn identify(&self) -> wire::IdentifyResponse {
+        let own = self.listed.iter().find(|listed| listed.name == self.name);
         let mut identity = wire::IdentifyResponse {
+            client_address: own.map(|own| own.client_address.clone()).unwrap_or_default(),
             name: self.name.to_string(),
             incarnation: self.incarnation.to_bytes().to_vec().into(),
             boot: self.boot.to_bytes().to_vec().into(),

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use super::Identity;
 
 /// First bytes of every hello.
-const MAGIC: [u8; 8] = *b"QUORLIVE";
+pub(super) const MAGIC: [u8; 8] = *b"QUORLIVE";
 /// Version of this exchange.
 const VERSION: u32 = 1;
 /// Length of a hello.

@@ -17,6 +17,7 @@ pub(crate) mod hello;
 pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod listener;
+mod shared_port;
 
 use quorate_types::{BootId, ClusterId, NodeId};
 

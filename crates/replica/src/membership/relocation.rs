@@ -41,14 +41,19 @@ pub(crate) fn moved(view: &View, wish: &Relocation) -> Result<Option<Member>, Me
     };
     let new = Member {
         peer_address: wish.peer_address.clone(),
-        liveness_address: along(&old.liveness_address),
+        liveness_address: match old.liveness_address == old.peer_address {
+            true => wish.peer_address.clone(),
+            false => along(&old.liveness_address),
+        },
         client_address: along(&old.client_address),
         ..old.clone()
     };
     let others = view.members.values().filter(|other| other.node != new.node);
     // An address that stays is not looked at: a learner that is about to take this member's place has it too.
     let pairs = addresses(&new).into_iter().zip(addresses(old));
-    let (staying, fresh): (Vec<_>, Vec<_>) = pairs.partition(|(address, before)| address == before);
+    let (staying, mut fresh): (Vec<_>, Vec<_>) = pairs.partition(|(address, before)| address == before);
+    // A port that peers and liveness links share counts once.
+    fresh.dedup();
     let staying = staying.into_iter().map(|(address, _)| address);
     let mut taken: BTreeSet<&String> = others.flat_map(addresses).chain(staying).collect();
     for (address, _) in fresh {

@@ -27,6 +27,18 @@ fn view(voters: &[u64]) -> View {
 }
 
 #[test]
+fn a_shared_port_stays_shared() {
+    let mut view = view(&[1, 2, 3]);
+    let node = NodeId(2);
+    view.members.get_mut(&node).expect("a member").liveness_address = "r2:2380".to_owned();
+    for address in ["new:2380", "r2:7"] {
+        let peer_address = address.to_owned();
+        let new = moved(&view, &Relocation { node, peer_address }).expect("a free address");
+        assert_eq!(new.expect("it moves").liveness_address, address);
+    }
+}
+
+#[test]
 fn where_a_member_will_be() {
     // Good as it stands, too long with a port of four digits.
     let long = format!("{}:1", "a".repeat(258));

@@ -210,6 +210,7 @@ mod tests {
             listed: Vec::new(),
             members_index: 8,
             members_settled: true,
+            client_address: String::new(),
         };
         let changed = |change: fn(&mut Answer)| {
             let mut answer = without_us.clone();
