@@ -83,6 +83,7 @@ mod testing;
 mod watch;
 
 pub use auth::{Denied, TokenChecker};
+pub use convert::maintenance::ETCD_RELEASE;
 pub use convert::member::Scheme;
 pub use group::{Group, Progress, Roster, StateFile};
 pub use lease::policy::{LeasePolicy, LeasePolicyError, ORPHAN_GRACE_MIN};

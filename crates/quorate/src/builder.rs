@@ -12,7 +12,7 @@ use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
 use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
 use quorate_server::{Life, Options, Server};
 use quorate_store::{DiskOptions, DiskStore, Store};
-use quorate_tls::{ReplicaFiles, ReplicaTls};
+use quorate_tls::{ClientPortSettings, ReplicaFiles};
 use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -20,7 +20,9 @@ use tokio::task::JoinSet;
 use crate::auth::{self, EtcdUsers};
 use crate::coordinator::Coordinator;
 use crate::error::StartError;
-use crate::listen::{self, Bound};
+use crate::etcd_directory;
+use crate::listen::{self, Addresses, Bound};
+use crate::tls::TlsSettings;
 
 /// A session whose stream broke dies after this, unless its worker resumes it.
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
@@ -33,8 +35,7 @@ pub struct Builder {
     replicas: Vec<Listed>,
     joins: bool,
     data: Option<Data>,
-    bind: Option<String>,
-    http: Option<String>,
+    local: Addresses,
     profile: Profile,
     snapshot: SnapshotEvery,
     session_grace: Duration,
@@ -45,7 +46,7 @@ pub struct Builder {
     kv_quota_bytes: Option<u64>,
     version: String,
     options: Options,
-    tls: Option<ReplicaFiles>,
+    tls: TlsSettings,
     network: Arc<dyn Network>,
     clock: Arc<dyn Clock>,
 }
@@ -64,8 +65,7 @@ impl Builder {
             replicas: Vec::new(),
             joins: false,
             data: None,
-            bind: None,
-            http: None,
+            local: Addresses::default(),
             profile: Profile::default(),
             snapshot: SnapshotEvery::default(),
             session_grace: SESSION_GRACE_DEFAULT,
@@ -76,7 +76,7 @@ impl Builder {
             kv_quota_bytes: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             options: Options::default(),
-            tls: None,
+            tls: TlsSettings::default(),
             network: Arc::new(Tcp),
             clock: Arc::new(SystemClock),
         }
@@ -122,14 +122,39 @@ impl Builder {
     /// The local address for the client, peer and liveness ports. The default is `0.0.0.0` if this replica's listed
     /// addresses are IPv4, and otherwise `::`, which accepts both IPv4 and IPv6.
     pub fn bind(mut self, host: impl Into<String>) -> Self {
-        self.bind = Some(host.into());
+        self.local.bind = Some(host.into());
+        self
+    }
+
+    /// Accepts peers at these local addresses instead of the listed port on [`Self::bind`]. Each is `host:port`, or
+    /// `:port` for all interfaces. A separate liveness port opens on the same hosts.
+    pub fn listen_peers(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
+        self.local.peers = addresses.into_iter().collect();
+        self
+    }
+
+    /// Accepts clients at these local addresses instead of the listed port on [`Self::bind`].
+    pub fn listen_clients(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
+        self.local.clients = addresses.into_iter().collect();
+        self
+    }
+
+    /// Like [`Self::listen_clients`] and in addition to it, but these addresses never use TLS.
+    pub fn listen_clients_without_tls(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
+        self.local.plain_clients = addresses.into_iter().collect();
+        self
+    }
+
+    /// Like [`Self::http`], for several addresses.
+    pub fn listen_http(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
+        self.local.http = addresses.into_iter().collect();
         self
     }
 
     /// Serves health probes, metrics and the status page at this `host:port`. Off by default. Port 0 picks a
     /// free port; see [`Coordinator::http_address`].
     pub fn http(mut self, address: impl Into<String>) -> Self {
-        self.http = Some(address.into());
+        self.local.http = vec![address.into()];
         self
     }
 
@@ -224,7 +249,22 @@ impl Builder {
     /// Enable it on all replicas or on none. The files are reloaded when they change. The HTTP port does not
     /// use TLS.
     pub fn tls(mut self, files: ReplicaFiles) -> Self {
-        self.tls = Some(files);
+        self.tls.replica = Some(files);
+        self.tls.is_for_peers_only = false;
+        self
+    }
+
+    /// Like [`Self::tls`], but for the peer and liveness ports only. `client_ca` is not used.
+    pub fn peer_tls(mut self, files: ReplicaFiles) -> Self {
+        self.tls.replica = Some(files);
+        self.tls.is_for_peers_only = true;
+        self
+    }
+
+    /// Enables TLS on the client port with its own certificate, whether or not the other ports use TLS. The files are
+    /// reloaded when they change.
+    pub fn client_tls(mut self, settings: ClientPortSettings) -> Self {
+        self.tls.clients = Some(settings);
         self
     }
 
@@ -246,7 +286,7 @@ impl Builder {
     /// [`StartError`] if a setting is invalid.
     pub fn check(&self) -> Result<(), StartError> {
         let (config, _) = self.checked()?;
-        self.secured(&entry(&config)).map(drop)
+        Ok(self.tls.load(&entry(&config)).map(drop)?)
     }
 
     /// Starts the coordinator.
@@ -256,8 +296,8 @@ impl Builder {
     /// background; wait for it with [`Coordinator::ready`].
     ///
     /// # Errors
-    /// [`StartError`] if a setting is invalid, or a port or the store cannot be opened. Everything that was
-    /// already opened is closed again.
+    /// [`StartError`] if a setting is invalid, a port or the store cannot be opened, or the data directory
+    /// holds etcd's data. Everything that was already opened is closed again.
     pub fn start(self) -> BoxFuture<'static, Result<Coordinator, StartError>> {
         // Boxed, so that the servers are compiled here and not in each program that embeds a coordinator.
         Box::pin(self.launch())
@@ -266,26 +306,19 @@ impl Builder {
     async fn launch(self) -> Result<Coordinator, StartError> {
         let (config, data) = self.checked()?;
         let entry = entry(&config);
-        let tls = self.secured(&entry)?;
+        let tls = self.tls.load(&entry)?;
+        if let Data::Directory(path) = &data {
+            etcd_directory::reject(path, &config)?;
+        }
         let below = self.network.first_to_end();
         let below = below.unwrap_or_else(|| Arc::clone(&self.network));
-        let replicas = match &tls {
-            Some(tls) => tls.replicas(below),
-            None => below,
-        };
+        let replicas = tls.replicas(below);
         let Bound {
-            liveness,
-            peers,
+            replica: listeners,
             clients,
             http,
-        } = listen::listen(
-            &*replicas,
-            &*self.network,
-            self.bind.as_deref(),
-            &entry,
-            self.http.as_deref(),
-        )
-        .await?;
+            members,
+        } = listen::listen(&replicas, &*self.network, &tls, &self.local, &entry).await?;
         let http_address = http.as_ref().and_then(|listener| listener.local_address().ok());
         let store = match data {
             Data::Given(store) => store,
@@ -294,31 +327,23 @@ impl Builder {
         let replica = Replica::start(
             config,
             store,
-            quorate_replica::Listeners {
-                liveness,
-                peer: peers,
-            },
+            listeners,
             Surroundings {
                 network: replicas,
                 clock: Arc::clone(&self.clock),
             },
         )
         .await;
-        let clients = match &tls {
-            Some(tls) => tls.clients(clients),
-            None => clients,
-        };
+        // There is no receiver if the liveness port is separate.
+        let _ = members.send(replica.members());
         let listeners = quorate_server::Listeners { clients, http };
-        let scheme = match tls {
-            Some(_) => quorate_etcd::Scheme::Https,
-            None => quorate_etcd::Scheme::Http,
-        };
+        let scheme = tls.scheme();
         let tokens = TokenChecker::new(replica.clone(), self.clock, self.token_ttl);
         let users = Arc::new(EtcdUsers {
             tokens: tokens.clone(),
             is_login_required: self.is_login_required,
         });
-        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.is_some()));
+        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.protects_peers()));
         // Not the clients' runtime, whose threads may have a low priority.
         let hashing = Handle::current();
         let etcd = |life: &Life| {
@@ -336,20 +361,8 @@ impl Builder {
         tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
-        if let Some(tls) = tls {
-            tasks.spawn(tls.keep_fresh());
-        }
+        tls.keep_fresh(&mut tasks);
         Ok(Coordinator::new(replica, server, entry, http_address, tasks))
-    }
-
-    fn secured(&self, entry: &Listed) -> Result<Option<ReplicaTls>, StartError> {
-        let addresses = [
-            &entry.client_address,
-            &entry.peer_address,
-            &entry.liveness_address,
-        ];
-        let load = |files| ReplicaTls::load(files, addresses.map(String::as_str));
-        Ok(self.tls.as_ref().map(load).transpose()?)
     }
 
     fn checked(&self) -> Result<(ReplicaConfig, Data), StartError> {
@@ -366,14 +379,14 @@ impl Builder {
             kv_quota_bytes: self.kv_quota_bytes.unwrap_or_else(|| memory_bytes() / 2),
             version: self.version.clone(),
         };
-        let config = config.checked()?;
+        let config = config.checked_for_start()?;
         for listed in &config.listed {
             for address in [
                 &listed.client_address,
                 &listed.peer_address,
                 &listed.liveness_address,
             ] {
-                if listen::port(address).bytes().all(|digit| digit == b'0') {
+                if listen::port(address).parse() == Ok(0_u16) {
                     let (name, address) = (listed.name.clone(), address.clone());
                     return Err(StartError::PortZero { name, address });
                 }

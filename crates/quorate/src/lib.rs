@@ -36,8 +36,10 @@ mod auth;
 mod builder;
 mod coordinator;
 mod error;
+mod etcd_directory;
 mod leading;
 mod listen;
+mod tls;
 
 pub use builder::Builder;
 pub use coordinator::Coordinator;
@@ -57,7 +59,7 @@ pub mod recovery {
 }
 
 pub use quorate_etcd::limits::TXN_OPS_MAX;
-pub use quorate_etcd::{LeasePolicy, LeasePolicyError};
+pub use quorate_etcd::{ETCD_RELEASE, LeasePolicy, LeasePolicyError};
 pub use quorate_host::{Clock, Network, SystemClock, Tcp};
 pub use quorate_replica::{
     AutoCompaction, ChangeReason, ConfigError, Fault, Leader, LeaderChange, Leadership, Listed, MemberChange,
@@ -65,7 +67,7 @@ pub use quorate_replica::{
     UnknownProfile, chain,
 };
 pub use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, catches_panics};
-pub use quorate_tls::{ReplicaFiles as TlsFiles, TlsError};
+pub use quorate_tls::{ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles, TlsError};
 pub use quorate_types::{
     AddressError, ClusterId, Index, LogTime, Member, MemberName, NameError, NodeId, Position, Revision, Term,
 };

@@ -2,13 +2,18 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_host::{Listener, Network};
-use quorate_replica::Listed;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, incoming};
+use quorate_replica::{Listed, Listeners};
+use quorate_types::{Member, MemberName};
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Port, StartError};
+use crate::tls::Tls;
 
 /// The helper process of a killed `quorate serve` holds its ports briefly, and a restart may come sooner.
 const PREDECESSOR_ENDS_WITHIN: Duration = Duration::from_secs(1);
@@ -18,60 +23,193 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 const ANY_IPV4: &str = "0.0.0.0";
 const ANY_IPV6: &str = "[::]";
 
-/// The listeners of one replica.
-pub(crate) struct Bound {
-    pub(crate) liveness: Listener,
-    pub(crate) peers: Listener,
-    pub(crate) clients: Listener,
-    pub(crate) http: Option<Listener>,
+/// Local addresses, each `host:port`, or `:port` for all interfaces. Without any for peers or for clients, the listed
+/// port is opened on `bind`.
+#[derive(Clone, Default)]
+pub(crate) struct Addresses {
+    pub(crate) bind: Option<String>,
+    pub(crate) peers: Vec<String>,
+    pub(crate) clients: Vec<String>,
+    /// These do not use TLS even if `clients` do.
+    pub(crate) plain_clients: Vec<String>,
+    pub(crate) http: Vec<String>,
 }
 
-/// Opens the ports of `entry` on the host `bind`, and the HTTP address. The peer and liveness ports go through `replicas`.
-/// No `bind`, or an HTTP address without a host, means all interfaces.
+/// The listeners of one replica.
+pub(crate) struct Bound {
+    pub(crate) replica: Listeners,
+    pub(crate) clients: Listener,
+    pub(crate) http: Option<Listener>,
+    /// Takes the replica's view of the membership, for [`stored_liveness_port`].
+    pub(crate) members: oneshot::Sender<watch::Receiver<Vec<Member>>>,
+}
+
+type Connections = BoxStream<'static, io::Result<Stream>>;
+
+/// Opens all ports. The peer and liveness ports go through `replicas`.
 pub(crate) async fn listen(
-    replicas: &dyn Network,
+    replicas: &Arc<dyn Network>,
     network: &dyn Network,
-    bind: Option<&str>,
+    tls: &Tls,
+    addresses: &Addresses,
     entry: &Listed,
-    http: Option<&str>,
 ) -> Result<Bound, StartError> {
-    let on = |host: &str, address: &str| format!("{}:{}", bracketed(host), port(address));
-    let open_liveness = |host| bound(replicas, Port::Liveness, on(host, &entry.liveness_address));
-    let (host, liveness) = match bind {
-        Some(host) => (host, open_liveness(host).await?),
-        None if is_ipv4(network, entry).await => (ANY_IPV4, open_liveness(ANY_IPV4).await?),
-        None => match open_liveness(ANY_IPV6).await {
-            Ok(listener) => (ANY_IPV6, listener),
-            // The kernel has no IPv6. A port in use is an error in both families.
-            Err(StartError::Listen { cause, .. }) if cause.kind() != io::ErrorKind::AddrInUse => {
-                (ANY_IPV4, open_liveness(ANY_IPV4).await?)
-            }
-            Err(error) => return Err(error),
-        },
+    let bind = addresses.bind.as_deref().map(bracketed);
+    let any = match &bind {
+        Some(host) if host.contains(':') => ANY_IPV6,
+        Some(_) => ANY_IPV4,
+        None if is_ipv4(network, entry).await => ANY_IPV4,
+        None => ANY_IPV6,
     };
-    let is_listed_as_ipv6 = entry.peer_address.starts_with('[');
-    if host == ANY_IPV4 && is_listed_as_ipv6 {
+    if bind.as_deref() == Some(ANY_IPV4) && entry.peer_address.starts_with('[') {
         tracing::warn!(
             address = entry.peer_address,
             "this replica is listed with an IPv6 address but listens on IPv4 only; set bind to ::"
         );
     }
-    let peers = bound(replicas, Port::Peers, on(host, &entry.peer_address)).await?;
-    let clients = bound(network, Port::Clients, on(host, &entry.client_address)).await?;
-    let any = if host.contains(':') { ANY_IPV6 } else { ANY_IPV4 };
-    let http = match http {
-        Some(address) if address.starts_with(':') => {
-            Some(bound(network, Port::Http, on(any, address)).await?)
-        }
-        Some(address) => Some(bound(network, Port::Http, address.to_owned()).await?),
-        None => None,
+    let or_listed = |given: &[String], listed: &str| match given {
+        [] => vec![format!(
+            "{}:{}",
+            bind.as_deref().unwrap_or_default(),
+            port(listed)
+        )],
+        given => given.to_vec(),
     };
+
+    let peers = or_listed(&addresses.peers, &entry.peer_address);
+    let (members, membership) = oneshot::channel();
+    let replica = if entry.liveness_address == entry.peer_address {
+        let listeners = open(&**replicas, Port::Peers, &peers, any).await?;
+        let stored = stored_liveness_port(Arc::clone(replicas), entry.name.clone(), peers, any, membership);
+        let stored = stream::once(stored).flatten().boxed();
+        Listeners::shared(Listener::new(Merged::new(listeners, Some(stored))))
+    } else {
+        let liveness = with_port(&peers, port(&entry.liveness_address));
+        Listeners {
+            liveness: merge(open(&**replicas, Port::Liveness, &liveness, any).await?),
+            peer: merge(open(&**replicas, Port::Peers, &peers, any).await?),
+        }
+    };
+
+    let clients = match addresses.plain_clients.is_empty() {
+        true => or_listed(&addresses.clients, &entry.client_address),
+        false => addresses.clients.clone(),
+    };
+    let clients = open(network, Port::Clients, &clients, any).await?;
+    let mut clients: Vec<_> = clients
+        .into_iter()
+        .map(|listener| tls.clients(listener))
+        .collect();
+    clients.extend(open(network, Port::Clients, &addresses.plain_clients, any).await?);
+    let http = open(network, Port::Http, &addresses.http, any).await?;
     Ok(Bound {
-        liveness,
-        peers,
-        clients,
-        http,
+        replica,
+        clients: merge(clients),
+        http: (!http.is_empty()).then(|| merge(http)),
+        members,
     })
+}
+
+/// Opens each address. `any` is the host of those that have none.
+async fn open(
+    network: &dyn Network,
+    what: Port,
+    addresses: &[String],
+    any: &str,
+) -> Result<Vec<Listener>, StartError> {
+    let mut listeners = Vec::new();
+    for address in addresses {
+        let host = if address.starts_with(':') { any } else { "" };
+        listeners.push(match bound(network, what, format!("{host}{address}")).await {
+            // The kernel has no IPv6. A port in use is an error in both families.
+            Err(StartError::Listen { cause, .. })
+                if host == ANY_IPV6 && cause.kind() != io::ErrorKind::AddrInUse =>
+            {
+                bound(network, what, format!("{ANY_IPV4}{address}")).await?
+            }
+            listener => listener?,
+        });
+    }
+    Ok(listeners)
+}
+
+/// Opens the replica's separate liveness port once the membership shows one, as it does in a data directory that was
+/// restored or formed with one. Peers dial the stored address, whatever this process was configured with.
+async fn stored_liveness_port(
+    network: Arc<dyn Network>,
+    name: MemberName,
+    peers: Vec<String>,
+    any: &'static str,
+    membership: oneshot::Receiver<watch::Receiver<Vec<Member>>>,
+) -> Connections {
+    let Ok(mut members) = membership.await else {
+        return stream::empty().boxed();
+    };
+    let is_separate =
+        |member: &&Member| member.name == name && member.liveness_address != member.peer_address;
+    let addresses = loop {
+        let own = members.borrow_and_update().iter().find(is_separate).cloned();
+        if let Some(own) = own {
+            break with_port(&peers, port(&own.liveness_address));
+        }
+        if members.changed().await.is_err() {
+            return stream::empty().boxed();
+        }
+    };
+    match open(&*network, Port::Liveness, &addresses, any).await {
+        Ok(listeners) => Merged::new(listeners, None).connections,
+        Err(error) => {
+            tracing::warn!(%error, "cannot open the liveness port of the stored membership; failover is slower");
+            stream::empty().boxed()
+        }
+    }
+}
+
+/// The hosts of `addresses` with another port.
+fn with_port(addresses: &[String], port: &str) -> Vec<String> {
+    let hosts = addresses.iter().filter_map(|address| address.rsplit_once(':'));
+    let mut addresses: Vec<_> = hosts.map(|(host, _)| format!("{host}:{port}")).collect();
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
+}
+
+fn merge(mut listeners: Vec<Listener>) -> Listener {
+    match listeners.len() {
+        1 => listeners.remove(0),
+        _ => Listener::new(Merged::new(listeners, None)),
+    }
+}
+
+/// Several listeners as one, which has the address of the first.
+struct Merged {
+    connections: Connections,
+    address: Option<String>,
+}
+
+impl Merged {
+    fn new(listeners: Vec<Listener>, more: Option<Connections>) -> Self {
+        let address = listeners.first().and_then(|first| first.local_address().ok());
+        let each = listeners.into_iter().map(|listener| incoming(listener).boxed());
+        Self {
+            connections: stream::select_all(each.chain(more)).boxed(),
+            address,
+        }
+    }
+}
+
+impl Listen for Merged {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
+        Box::pin(async move {
+            let accepted = self.connections.next().await;
+            accepted.unwrap_or_else(|| Err(io::ErrorKind::NotConnected.into()))
+        })
+    }
+
+    fn local_address(&self) -> io::Result<String> {
+        let address = self.address.clone();
+        address.ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
+    }
 }
 
 /// Whether all addresses of `entry` are known to be reachable over IPv4. A name may not resolve yet: a new pod's does not.
@@ -122,10 +260,10 @@ fn bracketed(host: &str) -> String {
 mod tests {
     use std::sync::Mutex;
 
-    use quorate_host::{BoxFuture, Stream, Tcp};
-    use quorate_types::MemberName;
+    use quorate_host::Tcp;
 
     use super::*;
+    use crate::tls::TlsSettings;
 
     /// Resolves a few fixed names, and records the addresses that it listens on.
     struct Recorder {
@@ -181,12 +319,17 @@ mod tests {
                 client_address: format!("{listed}:3"),
             };
             let addresses = Mutex::default();
-            let network = Recorder { has_ipv6, addresses };
-            listen(&network, &network, bind, &entry, Some(":4"))
-                .await
-                .unwrap();
+            let network = Arc::new(Recorder { has_ipv6, addresses });
+            let replicas: Arc<dyn Network> = network.clone();
+            let local = Addresses {
+                bind: bind.map(str::to_owned),
+                http: vec![":4".to_owned()],
+                ..Addresses::default()
+            };
+            let tls = TlsSettings::default().load(&entry).unwrap();
+            listen(&replicas, &*network, &tls, &local, &entry).await.unwrap();
             assert_eq!(
-                network.addresses.into_inner().unwrap().join(" "),
+                network.addresses.lock().unwrap().join(" "),
                 format!("{host}:1 {host}:2 {host}:3 {http}:4"),
                 "{listed} {bind:?}"
             );

@@ -14,6 +14,7 @@
 mod accept;
 mod certificate;
 mod client;
+mod client_port;
 mod dial;
 mod error;
 mod kept;
@@ -22,6 +23,7 @@ mod pem;
 mod replica;
 
 pub use client::{ClientFiles, ClientTls};
+pub use client_port::{ClientPortSettings, ClientPortTls};
 pub use error::{File, TlsError};
 pub use kept::LOOK_EVERY;
 pub use replica::{ReplicaFiles, ReplicaTls};

@@ -6,9 +6,9 @@ use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{NoClientAuth, NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
 use crate::certificate::{Facts, unix_s};
@@ -106,14 +106,45 @@ pub(crate) fn clients_of(
         .map_err(|error| ca.unusable(rustls::Error::General(error.to_string())))
 }
 
+/// How the client port accepts connections. `tls12_suites` restricts TLS 1.2 to the suites with these IANA names.
+pub(crate) fn client_port(
+    cert: &Content,
+    own: &Own,
+    client_ca: Option<&Content>,
+    tls12_suites: Option<&[String]>,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let clients = match client_ca {
+        Some(ca) => clients_of(ca, roots(ca)?)?,
+        None => Arc::new(NoClientAuth),
+    };
+    let mut provider = ring::default_provider();
+    if let Some(allowed) = tls12_suites {
+        provider.cipher_suites.retain(|suite| {
+            suite.tls13().is_some()
+                || allowed
+                    .iter()
+                    .any(|name| Some(name.as_str()) == suite.suite().as_str())
+        });
+    }
+    // Clients of etcd 3.5.0 to 3.5.7 support nothing newer than TLS 1.2.
+    let has_tls12 = provider.cipher_suites.iter().any(|suite| suite.tls13().is_none());
+    let versions = if has_tls12 {
+        vec![&TLS13, &TLS12]
+    } else {
+        vec![&TLS13]
+    };
+    accepting(own, clients, Arc::new(provider), &versions, &[H2]).map_err(|error| cert.unusable(error))
+}
+
 /// How connections are accepted, in one of these versions of TLS.
 pub(crate) fn accepting(
     own: &Own,
     clients: Arc<dyn ClientCertVerifier>,
+    provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     protocols: &[&[u8]],
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)?
         .with_client_cert_verifier(clients)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key))));

@@ -2,7 +2,7 @@
 //!
 //! Promises: what would make the other replicas refuse this one (another CA, a name that is missing, a purpose that is not
 //! allowed) is found before anything is opened. Replicas speak TLS 1.3 with each other; clients may come with 1.2, and
-//! nothing older. Left out on purpose: a certificate for each port; one serves all three.
+//! nothing older.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -12,9 +12,9 @@ use quorate_host::{Listener, Network};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::UnixTime;
+use rustls::server::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoClientAuth, ServerConfig};
-use rustls::version::{TLS12, TLS13};
+use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig};
 
 use crate::accept::Accepting;
@@ -22,7 +22,9 @@ use crate::certificate::Facts;
 use crate::dial::{Dialling, host, server_name};
 use crate::error::{File, TlsError};
 use crate::kept::{Kept, Material};
-use crate::material::{H2, Own, accepting, clients_of, dialling, own, roots, servers_of, split};
+use crate::material::{
+    Own, accepting, client_port, clients_of, dialling, own, provider, roots, servers_of, split,
+};
 use crate::pem::Content;
 
 /// Where a replica's files are, in PEM.
@@ -118,16 +120,11 @@ fn build(contents: &[Content], hosts: &BTreeSet<String>, now: UnixTime) -> Resul
     let servers = servers_of(ca, Arc::clone(&trusted))?;
     let replicas = clients_of(ca, trusted)?;
     as_others_see_it(cert, ca, &own, &servers, &*replicas, hosts, now)?;
-    let clients = match find(File::ClientCa) {
-        Some(ca) => clients_of(ca, roots(ca)?)?,
-        None => Arc::new(NoClientAuth),
-    };
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
         dialling: dialling(servers, Some(&own), &[]).map_err(unusable)?,
-        replicas: accepting(&own, replicas, &[&TLS13], &[]).map_err(unusable)?,
-        // Clients of etcd 3.5.0 to 3.5.7 (etcdctl, and what uses that release's package for TLS) speak 1.2 and nothing newer.
-        clients: accepting(&own, clients, &[&TLS13, &TLS12], &[H2]).map_err(unusable)?,
+        replicas: accepting(&own, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
+        clients: client_port(cert, &own, find(File::ClientCa), None)?,
         facts: own.facts,
     })
 }

@@ -17,7 +17,7 @@ use crate::group::Progress;
 
 /// The release of etcd whose interface this is: its clients compare it with the one in which something came. Quorate's own
 /// is shown by `quorate status`, by `/status.json`, and in a snapshot.
-pub(crate) const ETCD_RELEASE: &str = "3.5.33";
+pub const ETCD_RELEASE: &str = "3.5.33";
 
 /// How a replica is.
 pub(crate) fn status(header: ResponseHeader, space: &KvSpace, progress: Progress) -> StatusResponse {

@@ -20,13 +20,24 @@ pub enum Scheme {
     Http,
     /// Ports that speak TLS.
     Https,
+    /// TLS on the client port only.
+    HttpsForClients,
+    /// TLS on the peer port only.
+    HttpsForPeers,
 }
 
 impl Scheme {
-    fn url(self, address: &str) -> String {
+    fn peer_url(self, address: &str) -> String {
         match self {
-            Self::Http => format!("http://{address}"),
-            Self::Https => format!("https://{address}"),
+            Self::Http | Self::HttpsForClients => format!("http://{address}"),
+            Self::Https | Self::HttpsForPeers => format!("https://{address}"),
+        }
+    }
+
+    fn client_url(self, address: &str) -> String {
+        match self {
+            Self::Http | Self::HttpsForPeers => format!("http://{address}"),
+            Self::Https | Self::HttpsForClients => format!("https://{address}"),
         }
     }
 }
@@ -45,8 +56,8 @@ pub(crate) fn listed(roster: &[(Member, bool)], scheme: Scheme) -> Vec<pb::Membe
     let listed = |(member, votes): &(Member, bool)| pb::Member {
         id: member.node.0,
         name: member.name.to_string(),
-        peer_ur_ls: vec![scheme.url(&member.peer_address)],
-        client_ur_ls: vec![scheme.url(&member.client_address)],
+        peer_ur_ls: vec![scheme.peer_url(&member.peer_address)],
+        client_ur_ls: vec![scheme.client_url(&member.client_address)],
         is_learner: !votes,
     };
     roster.iter().map(listed).collect()

@@ -6,13 +6,15 @@ use std::path::Path;
 use quorate_testkit::certificates::{Authority, Paths, Wanted};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::version::TLS12;
 use rustls::{
     ClientConnection, PeerIncompatible, ProtocolVersion, RootCertStore, ServerConnection,
     SupportedProtocolVersion,
 };
 
 use super::*;
-use crate::material::provider;
+use crate::material::H2;
+use crate::{ClientPortSettings, ClientPortTls};
 
 fn files(paths: &Paths) -> ReplicaFiles {
     ReplicaFiles {
@@ -437,5 +439,39 @@ fn clients_may_be_older_than_replicas() {
     ];
     for (case, server, version, own, want) in cases {
         assert_eq!(handshake(server, &paths.ca, version, own), want, "{case}");
+    }
+}
+
+#[test]
+fn the_client_port_alone_takes_a_server_certificate_and_restricts_tls_12() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server_only = Wanted {
+        client: false,
+        ..Wanted::LOOPBACK
+    };
+    let server = Authority::new("servers").write(&directory.path().join("server"), &server_only);
+    let client = Authority::new("clients").write(&directory.path().join("client"), &Wanted::LOOPBACK);
+    let open = || ClientPortSettings::new(&server.cert, &server.key);
+    let only = |suite: &str| open().tls12_cipher_suites([suite.to_owned()]);
+    let cases = [
+        (open(), &TLS12, None, true),
+        (open().client_ca(&client.ca), &TLS13, Some(&client), true),
+        (open().client_ca(&client.ca), &TLS13, None, false),
+        (open().client_ca(&server.ca), &TLS13, Some(&client), false),
+        (
+            only("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"),
+            &TLS12,
+            None,
+            true,
+        ),
+        // The certificate has an ECDSA key.
+        (only("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"), &TLS12, None, false),
+        (open().tls12_cipher_suites([]), &TLS12, None, false),
+        (open().tls12_cipher_suites([]), &TLS13, None, true),
+    ];
+    for (settings, version, own, want) in cases {
+        let config = ClientPortTls::load(&settings).expect("good files").current();
+        let got = handshake(&config, &server.ca, version, own);
+        assert_eq!(got.is_ok(), want, "{settings:?} {version:?}: {got:?}");
     }
 }

@@ -1,0 +1,66 @@
+//! Detects etcd's files in a data directory. Starting empty there would look to clients like the loss of all data.
+
+use std::io;
+use std::path::Path;
+
+use quorate_replica::{Listed, ReplicaConfig};
+use quorate_store::OpenError;
+
+use crate::listen::port;
+
+/// Fails if `directory` holds etcd's data and none of a replica.
+pub(crate) fn reject(directory: &Path, config: &ReplicaConfig) -> Result<(), OpenError> {
+    // Release 0.1.0 started beside etcd's files, and what it stored there must still open.
+    if ["IDENTITY", "facts.sled"]
+        .iter()
+        .any(|name| directory.join(name).exists())
+    {
+        return Ok(());
+    }
+    // A path that cannot be examined may hold data.
+    let holds_data = |member: &Path| {
+        let found = ["snap", "wal"].map(|name| member.join(name).try_exists());
+        member.is_dir() && found.iter().any(|found| !matches!(found, Ok(false)))
+    };
+    let member = match directory.join("member") {
+        member if holds_data(&member) => member,
+        // The path names etcd's `member` directory itself.
+        _ if directory.join("snap/db").exists() => directory.to_owned(),
+        _ => return Ok(()),
+    };
+    let (replicas, others) = match &config.listed[..] {
+        [only] => (list_entry(only), ""),
+        _ => (
+            "NAME=HOST:CLIENTS/PEERS/LIVENESS,...".to_owned(),
+            " (use the same file and list for every member)",
+        ),
+    };
+    let advice = format!(
+        "it holds etcd's data; stop etcd, import the data with `quorate snapshot restore {} --data-dir NEW_DIR \
+         --name {} --replicas {replicas}`{others}, and start with NEW_DIR",
+        quoted(&member.join("snap/db").to_string_lossy()),
+        config.name,
+    );
+    Err(OpenError::Io {
+        doing: "opening",
+        path: directory.to_owned(),
+        cause: io::Error::new(io::ErrorKind::InvalidData, advice),
+    })
+}
+
+/// The replica as `--replicas` takes it. That form has one host, and clients need theirs more than a single replica does.
+fn list_entry(listed: &Listed) -> String {
+    let (peers, liveness) = (port(&listed.peer_address), port(&listed.liveness_address));
+    quoted(&format!(
+        "{}={}/{peers}/{liveness}",
+        listed.name, listed.client_address
+    ))
+}
+
+/// `word` as a shell reads it.
+fn quoted(word: &str) -> String {
+    match word.chars().all(|c| c.is_alphanumeric() || "/._-=:".contains(c)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}

@@ -1,0 +1,83 @@
+//! Decides which ports use which TLS files.
+
+use std::sync::Arc;
+
+use quorate_etcd::Scheme;
+use quorate_host::{Listener, Network};
+use quorate_replica::Listed;
+use quorate_tls::{ClientPortSettings, ClientPortTls, ReplicaFiles, ReplicaTls, TlsError};
+use tokio::task::JoinSet;
+
+#[derive(Clone, Default)]
+pub(crate) struct TlsSettings {
+    pub(crate) replica: Option<ReplicaFiles>,
+    /// `replica` does not apply to the client port.
+    pub(crate) is_for_peers_only: bool,
+    /// Takes precedence over `replica` on the client port.
+    pub(crate) clients: Option<ClientPortSettings>,
+}
+
+pub(crate) struct Tls {
+    replica: Option<ReplicaTls>,
+    is_for_peers_only: bool,
+    clients: Option<ClientPortTls>,
+}
+
+impl TlsSettings {
+    pub(crate) fn load(&self, entry: &Listed) -> Result<Tls, TlsError> {
+        let is_for_peers_only = self.is_for_peers_only || self.clients.is_some();
+        let mut addresses = vec![entry.peer_address.as_str(), entry.liveness_address.as_str()];
+        if !is_for_peers_only {
+            addresses.push(&entry.client_address);
+        }
+        let replica = self.replica.as_ref();
+        Ok(Tls {
+            replica: replica
+                .map(|files| ReplicaTls::load(files, addresses))
+                .transpose()?,
+            is_for_peers_only,
+            clients: self.clients.as_ref().map(ClientPortTls::load).transpose()?,
+        })
+    }
+}
+
+impl Tls {
+    pub(crate) fn protects_peers(&self) -> bool {
+        self.replica.is_some()
+    }
+
+    /// The network between replicas.
+    pub(crate) fn replicas(&self, below: Arc<dyn Network>) -> Arc<dyn Network> {
+        match &self.replica {
+            Some(tls) => tls.replicas(below),
+            None => below,
+        }
+    }
+
+    pub(crate) fn clients(&self, listener: Listener) -> Listener {
+        match (&self.clients, &self.replica) {
+            (Some(tls), _) => tls.clients(listener),
+            (None, Some(tls)) if !self.is_for_peers_only => tls.clients(listener),
+            _ => listener,
+        }
+    }
+
+    pub(crate) fn scheme(&self) -> Scheme {
+        match (&self.clients, &self.replica) {
+            (None, None) => Scheme::Http,
+            (Some(_), None) => Scheme::HttpsForClients,
+            (None, Some(_)) if self.is_for_peers_only => Scheme::HttpsForPeers,
+            (_, Some(_)) => Scheme::Https,
+        }
+    }
+
+    /// Starts the tasks that reload the files.
+    pub(crate) fn keep_fresh(self, tasks: &mut JoinSet<()>) {
+        if let Some(tls) = self.replica {
+            tasks.spawn(tls.keep_fresh());
+        }
+        if let Some(tls) = self.clients {
+            tasks.spawn(tls.keep_fresh());
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! TLS on the client port alone, with its own certificate.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use quorate_host::Listener;
+use rustls::ServerConfig;
+use rustls::pki_types::UnixTime;
+
+use crate::accept::Accepting;
+use crate::certificate::Facts;
+use crate::error::{File, TlsError};
+use crate::kept::{Kept, Material};
+use crate::material::{client_port, own};
+use crate::pem::Content;
+
+/// The TLS settings of the client port. Files are in PEM.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientPortSettings {
+    cert: PathBuf,
+    key: PathBuf,
+    client_ca: Option<PathBuf>,
+    tls12_suites: Option<Vec<String>>,
+}
+
+impl ClientPortSettings {
+    /// Uses this certificate, followed by any intermediate certificates, and its key.
+    #[must_use]
+    pub fn new(cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        Self {
+            cert: cert.into(),
+            key: key.into(),
+            client_ca: None,
+            tls12_suites: None,
+        }
+    }
+
+    /// Requires clients to present a certificate from this CA.
+    #[must_use]
+    pub fn client_ca(mut self, ca: impl Into<PathBuf>) -> Self {
+        self.client_ca = Some(ca.into());
+        self
+    }
+
+    /// Allows only these cipher suites in TLS 1.2, by their IANA names. If none of them is supported, clients need
+    /// TLS 1.3, which this does not restrict.
+    #[must_use]
+    pub fn tls12_cipher_suites(mut self, names: impl IntoIterator<Item = String>) -> Self {
+        self.tls12_suites = Some(names.into_iter().collect());
+        self
+    }
+}
+
+/// The client port's TLS configuration, reloaded when its files change. Clones share it.
+#[derive(Clone)]
+pub struct ClientPortTls(Arc<Kept<Config>>);
+
+struct Config {
+    facts: Facts,
+    server: Arc<ServerConfig>,
+}
+
+impl Material for Config {
+    fn certificate(&self) -> Option<&Facts> {
+        Some(&self.facts)
+    }
+}
+
+impl ClientPortTls {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// [`TlsError`] says what to fix.
+    pub fn load(settings: &ClientPortSettings) -> Result<Self, TlsError> {
+        let ClientPortSettings {
+            cert,
+            key,
+            client_ca,
+            tls12_suites,
+        } = settings.clone();
+        let mut paths = vec![(File::Certificate, cert), (File::Key, key)];
+        paths.extend(client_ca.map(|path| (File::ClientCa, path)));
+        let build = Box::new(move |contents: &[Content], now| build(contents, tls12_suites.as_deref(), now));
+        Ok(Self(Arc::new(Kept::load(paths, build, UnixTime::now())?)))
+    }
+
+    /// Accepts the connections of `listener` through TLS.
+    #[must_use]
+    pub fn clients(&self, listener: Listener) -> Listener {
+        Accepting::listener(listener, {
+            let tls = self.clone();
+            Box::new(move || tls.current())
+        })
+    }
+
+    pub(crate) fn current(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.0.current().server)
+    }
+
+    /// Reads the files again every [`LOOK_EVERY`](crate::LOOK_EVERY). Never returns.
+    pub async fn keep_fresh(self) {
+        self.0.keep_fresh().await;
+    }
+}
+
+fn build(contents: &[Content], tls12_suites: Option<&[String]>, now: UnixTime) -> Result<Config, TlsError> {
+    let [cert, key, client_ca @ ..] = contents else {
+        unreachable!("the list of files starts with the certificate and the key");
+    };
+    let own = own(cert, key, now)?;
+    Ok(Config {
+        server: client_port(cert, &own, client_ca.first(), tls12_suites)?,
+        facts: own.facts,
+    })
+}
