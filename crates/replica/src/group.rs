@@ -16,6 +16,7 @@ use crate::barrier::Barrier;
 use crate::contact::ContactTask;
 use crate::digests::{self, Digests};
 use crate::duties::kv_leases::KvLeaseClocks;
+use crate::duties::lease_handover::Succession;
 use crate::duties::lease_keeper::LeaseKeeper;
 use crate::duties::sessions::Sessions;
 use crate::duties::timestamps::{TimestampKeeper, Timestamps};
@@ -102,6 +103,7 @@ pub(crate) struct Parts {
     pub(crate) peers: Arc<Peers>,
     pub(crate) timeline: Arc<Timeline>,
     pub(crate) applied_reigns: watch::Receiver<Option<crate::failover::Reign>>,
+    pub(crate) succession: watch::Receiver<Option<Succession>>,
     /// This life of the replica forms the group.
     pub(crate) forming: bool,
 }
@@ -117,6 +119,7 @@ impl Parts {
             peers,
             timeline,
             applied_reigns,
+            succession,
             forming,
         } = self;
         let (me, work, board) = (directory.node, &inner.work, &inner.board);
@@ -245,6 +248,9 @@ impl Parts {
             hub: hub.clone(),
             board: Arc::clone(board),
             members: members.clone(),
+            barrier: barrier.clone(),
+            peers: Arc::clone(&peers),
+            succession,
             leases: Arc::clone(&leases),
             planning: inner.metrics.planning(),
             timestamps: Arc::clone(&timestamps.keeper),

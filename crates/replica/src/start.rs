@@ -123,7 +123,7 @@ impl Start {
             applied_reign,
             inner.faults.clone(),
         );
-        let log_parts = state.parts();
+        let (log_parts, succession) = (state.parts(), state.succession());
         let raft_fault = |why: String| Fault::Raft { why };
         let config = crate::raft::config::config(identity.cluster, inner.timing, inner.config.snapshot)
             .map_err(|error| raft_fault(error.to_string()))?;
@@ -152,6 +152,7 @@ impl Start {
             peers: Arc::clone(&peers),
             timeline: Arc::clone(&timeline),
             applied_reigns,
+            succession,
             forming: place.initial.is_some(),
         };
         let group = parts.assemble(&place.directory, inner, &self.surroundings.clock);

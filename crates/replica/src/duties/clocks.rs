@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_machine::{KvGrant, LeaseId};
+use quorate_types::NodeId;
 
 /// Whose clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,53 +21,106 @@ pub(crate) enum Leased {
     Kv(KvGrant),
 }
 
+/// A lease, and for how long leaders have waited in vain for its renewal.
+pub(crate) type Idle = (Leased, Duration);
+
 /// All running clocks.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseClocks {
     clocks: BTreeMap<Leased, Clock>,
     /// The same, by moment of expiry; without the expiring ones.
     due: BTreeSet<(Duration, Leased)>,
+    /// Leases from earlier terms that this leader has not renewed yet.
+    awaited: BTreeSet<Leased>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Clock {
     ttl: Duration,
+    /// When the TTL runs out.
+    ttl_ends: Duration,
+    /// When the lease is due: `ttl_ends`, unless a grace period or an extension has moved it.
     expires_at: Duration,
     /// When the newest renewal arrived.
     renewed_at: Duration,
     /// Its expiry was proposed.
     expiring: bool,
-    /// Its holder is to come back, and has not yet.
-    awaited: bool,
+    /// The follower that forwarded the newest renewal.
+    via: Option<NodeId>,
 }
 
 impl LeaseClocks {
     /// Starts, or restarts, the clock of a lease at full time to live.
     pub(crate) fn start(&mut self, lease: Leased, ttl: Duration, now: Duration) {
-        self.insert(lease, ttl, now, false);
-    }
-
-    /// The same for a lease whose holder is to come back: its next renewal is its return.
-    pub(crate) fn start_awaited(&mut self, lease: Leased, ttl: Duration, now: Duration) {
-        self.insert(lease, ttl, now, true);
-    }
-
-    fn insert(&mut self, lease: Leased, ttl: Duration, now: Duration, awaited: bool) {
         self.stop(lease);
         let clock = Clock {
             ttl,
+            ttl_ends: now + ttl,
             expires_at: now + ttl,
             renewed_at: Duration::ZERO,
             expiring: false,
-            awaited,
+            via: None,
         };
         self.due.insert((clock.expires_at, lease));
         self.clocks.insert(lease, clock);
     }
 
-    /// Whether the holder is to come back still.
+    /// The same for a lease from an earlier term.
+    pub(crate) fn start_awaited(&mut self, lease: Leased, ttl: Duration, now: Duration) {
+        self.start(lease, ttl, now);
+        self.awaited.insert(lease);
+    }
+
+    /// Whether the lease is from an earlier term and has not been renewed in this one.
     pub(crate) fn is_awaited(&self, lease: Leased) -> bool {
-        self.clocks.get(&lease).is_some_and(|clock| clock.awaited)
+        self.awaited.contains(&lease)
+    }
+
+    pub(crate) fn awaits_any(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// The awaited leases with their idle time at `until`, the first to run out first.
+    pub(crate) fn idle(&self, until: Duration) -> Vec<Idle> {
+        let awaited = self.clocks.iter().filter(|(lease, _)| self.is_awaited(**lease));
+        let mut awaited: Vec<_> = awaited.collect();
+        awaited.sort_by_key(|(_, clock)| clock.ttl_ends);
+        let idle = |clock: &Clock| (until + clock.ttl).saturating_sub(clock.ttl_ends);
+        awaited
+            .into_iter()
+            .map(|(lease, clock)| (*lease, idle(clock)))
+            .collect()
+    }
+
+    /// Shortens an awaited lease that had already been idle for `idle` at `since`.
+    pub(crate) fn inherit(&mut self, lease: Leased, idle: Duration, since: Duration) {
+        if self.is_awaited(lease)
+            && let Some(clock) = self.clocks.get_mut(&lease)
+        {
+            let ends = (since + clock.ttl).saturating_sub(idle);
+            clock.ttl_ends = clock.ttl_ends.min(ends);
+            self.suspect(lease, ends, Duration::ZERO);
+        }
+    }
+
+    /// When the TTL runs out, whatever a grace period or an extension says.
+    pub(crate) fn ttl_ends(&self, lease: Leased) -> Option<Duration> {
+        Some(self.clocks.get(&lease)?.ttl_ends)
+    }
+
+    /// Records which follower forwarded the newest renewal, or `None` for the leader's own client.
+    pub(crate) fn set_via(&mut self, lease: Leased, via: Option<NodeId>) {
+        if let Some(clock) = self.clocks.get_mut(&lease) {
+            clock.via = via;
+        }
+    }
+
+    /// Whether the holder may be connected to one of `replicas`. That of an awaited lease may be anywhere.
+    pub(crate) fn may_be_kept_at(&self, lease: Leased, replicas: &[NodeId]) -> bool {
+        let via = self.clocks.get(&lease).and_then(|clock| clock.via);
+        replicas
+            .iter()
+            .any(|replica| self.is_awaited(lease) || via == Some(*replica))
     }
 
     /// Starts the clock of a lease that may be known already, and then goes on as it does.
@@ -78,6 +132,7 @@ impl LeaseClocks {
 
     /// Forgets a lease: it was closed, or its expiry is applied.
     pub(crate) fn stop(&mut self, lease: Leased) {
+        self.awaited.remove(&lease);
         if let Some(clock) = self.clocks.remove(&lease) {
             self.due.remove(&(clock.expires_at, lease));
         }
@@ -89,7 +144,9 @@ impl LeaseClocks {
         self.due.remove(&(clock.expires_at, lease));
         // Renewals overtake one another while they wait for their proofs, and each was promised its whole time.
         clock.renewed_at = clock.renewed_at.max(arrived);
-        (clock.expires_at, clock.awaited) = (clock.renewed_at + clock.ttl, false);
+        clock.ttl_ends = clock.renewed_at + clock.ttl;
+        clock.expires_at = clock.ttl_ends;
+        self.awaited.remove(&lease);
         self.due.insert((clock.expires_at, lease));
         Some(clock.ttl)
     }
@@ -277,6 +334,27 @@ mod tests {
         clocks.stop(A);
         assert_eq!((clocks.len(), clocks.next_due()), (0, None));
         assert_eq!(clocks.take_due(ms(500), 10), []);
+    }
+
+    #[test]
+    fn idle_time_adds_up_over_terms_until_a_renewal() {
+        let mut clocks = LeaseClocks::default();
+        for lease in [A, B] {
+            clocks.start_awaited(lease, TTL, ms(1_010));
+        }
+        assert_eq!(clocks.idle(ms(1_000)), [(A, ms(0)), (B, ms(0))]);
+        clocks.renew(B, ms(1_005));
+        for lease in [A, B] {
+            clocks.inherit(lease, ms(60), ms(1_000));
+        }
+        assert_eq!(clocks.left(A, ms(1_005)), Some(ms(35)));
+        assert_eq!(clocks.left(B, ms(1_005)), Some(TTL), "the renewal came first");
+        clocks.clear(A, ms(5_000));
+        assert_eq!(
+            clocks.idle(ms(1_070)),
+            [(A, ms(130))],
+            "an extension counts as idle"
+        );
     }
 
     #[test]

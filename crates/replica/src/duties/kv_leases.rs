@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_types::Term;
+use quorate_types::{NodeId, Term};
 use tokio::time::Instant;
 
 use super::lease_keeper::LeaseKeeper;
@@ -120,18 +120,20 @@ impl KvLeaseClocks {
     ) -> Result<Vec<LeaseSaid>, Unavailable> {
         let arrived = Instant::now();
         self.barrier.pass(deadline).await?;
-        self.answer(questions, arrived)
+        self.answer(questions, None, arrived)
     }
 
     /// The same for those that arrived then, once this replica is proven to have led since, and has applied what was committed by then.
+    /// `via` is the follower that forwarded them.
     pub(crate) fn answer(
         &self,
         questions: &[LeaseQuestion],
+        via: Option<NodeId>,
         arrived: Instant,
     ) -> Result<Vec<LeaseSaid>, Unavailable> {
         let said = self
             .leases
-            .answer(&self.published.image().kv_leases(), questions, arrived);
+            .answer(&self.published.image().kv_leases(), questions, via, arrived);
         // It leads and has not claimed its duties yet, or does not lead any more.
         said.ok_or(Unavailable::NotLeader {
             term: Term(0),

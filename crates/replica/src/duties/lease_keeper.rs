@@ -3,23 +3,26 @@
 //! Promises: renewals never enter the log; one is acknowledged only behind a read barrier that began after it arrived,
 //! so that a deposed leader cannot confirm what its successor takes away, and never once the lease's expiry is proposed.
 //! A new leader starts every clock at full time to live after it has applied its first entry, spread, so that sessions
-//! that all lost their leader do not all expire in one moment. Sessions are followed by their changes; etcd's leases, which
-//! make none, by comparing what there is with what the clocks know.
+//! that all lost their leader do not all expire in one moment, and then subtracts the idle time that the previous leader
+//! reports ([`super::lease_handover`]). Sessions are followed by their changes; etcd's leases, which make none, by
+//! comparing what there is with what the clocks know.
 //!
 //! Where a grace for orphans is set, a lease of etcd's whose keeper's connection broke is expired after it, like any other that
 //! runs out, unless there is a sign of life ([`super::orphans`]). The grace begins no sooner than this replica's reign.
+//! With that setting, a lease whose holder may be waiting for a silent replica also gets [`SILENT_REPLICA_EXTENSION`].
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_host::entropy;
 use quorate_machine::{Command, Image, KvGrant, KvLease, KvLeaseNews, KvLeases, Lease, LeaseId, Resource};
+use quorate_types::{NodeId, Term};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Duties;
-use super::clocks::{LeaseClocks, Leased};
+use super::clocks::{Idle, LeaseClocks, Leased};
 use super::guard::Guard;
 use super::kv_leases::{Asked, KvLeaseTime, LeaseQuestion, LeaseSaid};
 use super::sessions::resume_within;
@@ -39,6 +42,12 @@ const SPREAD: f64 = 0.1;
 /// stream that breaks or comes late says more of the crowd than of its worker, and no session ends for it. With two busy loops beside 10,000
 /// sessions on two cores they took 23 s to come back, and 684 were lost when only the first such time counted.
 const CROWDED: u32 = 3;
+/// However often leaders change and other sessions return, a session waits at most this much longer than its TTL and one
+/// crowded period.
+const CROWD_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Added to the TTL of a lease that is kept through a silent replica. With common settings a gRPC client needs up to this
+/// long to give up on a connection: it pings after 10 s and waits 20 s.
+const SILENT_REPLICA_EXTENSION: Duration = Duration::from_secs(30);
 /// Keys of an orphan that are counted for the log.
 const KEYS_COUNTED_MAX: usize = 1_000;
 
@@ -47,6 +56,8 @@ const KEYS_COUNTED_MAX: usize = 1_000;
 pub(crate) struct LeaseKeeper {
     started: Instant,
     running: Mutex<Option<Running>>,
+    /// The last term that this replica led, and the leases that nobody renewed in it. Locked after `running`.
+    last_term: Mutex<Option<(Term, Vec<Idle>)>>,
     /// A lease of etcd's whose keeper's connection broke ends after this; `None`: connections do not matter.
     orphan_grace: Option<Duration>,
     counters: OrphanCounters,
@@ -56,6 +67,11 @@ pub(crate) struct LeaseKeeper {
 
 #[derive(Debug)]
 struct Running {
+    term: Term,
+    /// When the clocks started. `None` if they started before in this term, so that renewals may have been forgotten.
+    first_started: Option<Duration>,
+    /// The latest time at which this replica is known to have led with a majority.
+    confirmed: Duration,
     clocks: LeaseClocks,
     /// In what time all sessions are to come back.
     back_within: Duration,
@@ -88,10 +104,27 @@ impl Running {
         self.known = leases.clone();
     }
 
+    /// Until when a lease that is due lives on, because its holder may be unable to renew it.
+    fn extended_until(&self, lease: Leased, silent: &[NodeId]) -> Option<Duration> {
+        let ttl_ends = self.clocks.ttl_ends(lease)?;
+        match lease {
+            Leased::Session(_) => {
+                let latest = ttl_ends + self.back_within * CROWDED + CROWD_WAIT_MAX;
+                Some(self.crowded_until.min(latest))
+            }
+            Leased::Kv(grant) => {
+                let is_orphan = self.guard.as_ref()?.is_orphan(grant);
+                let waits = !is_orphan && self.clocks.may_be_kept_at(lease, silent);
+                waits.then_some(ttl_ends + SILENT_REPLICA_EXTENSION)
+            }
+        }
+    }
+
     /// Takes what is told, and answers. Adds to `spared` how many leases are orphans no more.
     fn say(
         &mut self,
         question: LeaseQuestion,
+        via: Option<NodeId>,
         arrived: Duration,
         now: Duration,
         spared: &mut usize,
@@ -115,6 +148,9 @@ impl Running {
             }
             None => {}
         }
+        if question.asked == Asked::Renew {
+            self.clocks.set_via(of, via);
+        }
         match self.clocks.left(of, now) {
             None => LeaseSaid::Expiring,
             Some(left) => LeaseSaid::Lives(KvLeaseTime {
@@ -134,6 +170,7 @@ impl LeaseKeeper {
         Self {
             started: Instant::now(),
             running: Mutex::new(None),
+            last_term: Mutex::new(None),
             orphan_grace,
             counters,
             sooner: Notify::new(),
@@ -144,12 +181,16 @@ impl LeaseKeeper {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn last_term(&self) -> MutexGuard<'_, Option<(Term, Vec<Idle>)>> {
+        self.last_term.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn now(&self) -> Duration {
         self.started.elapsed()
     }
 
     /// Starts every clock at full time to live, spread. Sessions have the time in which all of them are to come back on top.
-    pub(crate) fn claim(&self, image: &Image) {
+    pub(crate) fn claim(&self, term: Term, image: &Image) {
         quorate_types::sabotage!(StaleLeaderExpires => if self.running().is_some() {
             return;
         });
@@ -168,7 +209,20 @@ impl LeaseKeeper {
         for lease in known.iter() {
             start(Leased::Kv(lease.grant), ttl(lease), now);
         }
-        *self.running() = Some(Running {
+        let mut running = self.running();
+        // The clocks restart within a term after a lost majority, or when the leader has fallen behind its own watch.
+        let earlier = match (running.as_ref(), &*self.last_term()) {
+            (Some(running), _) => Some(running.clocks.idle(running.confirmed)),
+            (None, Some((last, idle))) if *last == term => Some(idle.clone()),
+            (None, _) => None,
+        };
+        for (lease, idle) in earlier.iter().flatten() {
+            clocks.inherit(*lease, *idle, now);
+        }
+        *running = Some(Running {
+            term,
+            first_started: earlier.is_none().then_some(now),
+            confirmed: now,
             clocks,
             back_within,
             crowded_until: now + back_within * CROWDED,
@@ -183,7 +237,49 @@ impl LeaseKeeper {
     /// Stops all clocks: another replica keeps the leases now.
     pub(crate) fn renounce(&self) {
         quorate_types::sabotage!(StaleLeaderExpires => return;);
-        *self.running() = None;
+        let mut running = self.running();
+        if let Some(ended) = running.take() {
+            *self.last_term() = Some((ended.term, ended.clocks.idle(ended.confirmed)));
+        }
+    }
+
+    /// Whether some lease from an earlier term has not been renewed in this one.
+    pub(super) fn awaits_renewals(&self) -> bool {
+        self.running()
+            .as_ref()
+            .is_some_and(|running| running.clocks.awaits_any())
+    }
+
+    /// A read barrier that began at `began` has passed.
+    pub(super) fn confirmed(&self, began: Instant) {
+        if let Some(running) = self.running().as_mut() {
+            running.confirmed = began.duration_since(self.started);
+        }
+    }
+
+    /// The leases that nobody renewed while this replica led `term`; empty if it does not remember that term. `None` while
+    /// it still keeps the leases in that term.
+    pub(crate) fn idle_in(&self, term: Term) -> Option<Vec<Idle>> {
+        let running = self.running();
+        if running.as_ref().is_some_and(|running| running.term == term) {
+            return None;
+        }
+        match &*self.last_term() {
+            Some((last, idle)) if *last == term => Some(idle.clone()),
+            _ => Some(Vec::new()),
+        }
+    }
+
+    /// Subtracts the idle times that the previous leader reported.
+    pub(super) fn inherit(&self, idle: &[Idle]) {
+        if let Some(running) = self.running().as_mut()
+            && let Some(since) = running.first_started
+        {
+            for (lease, idle) in idle {
+                running.clocks.inherit(*lease, *idle, since);
+            }
+        }
+        self.sooner.notify_one();
     }
 
     /// A lease was granted.
@@ -212,11 +308,12 @@ impl LeaseKeeper {
     }
 
     /// Answers questions about etcd's leases as of `arrived`; the barrier has been passed since, and `leases` are as new
-    /// as that. `None` when the clocks do not run here.
+    /// as that. `via` is the follower that forwarded them. `None` when the clocks do not run here.
     pub(crate) fn answer(
         &self,
         leases: &KvLeases,
         questions: &[LeaseQuestion],
+        via: Option<NodeId>,
         arrived: Instant,
     ) -> Option<Vec<LeaseSaid>> {
         let arrived = arrived.duration_since(self.started);
@@ -226,7 +323,7 @@ impl LeaseKeeper {
         running.follow(leases, now);
         let due = running.clocks.next_due();
         let mut spared = 0;
-        let mut say = |question: &LeaseQuestion| running.say(*question, arrived, now, &mut spared);
+        let mut say = |question: &LeaseQuestion| running.say(*question, via, arrived, now, &mut spared);
         let said = questions.iter().map(&mut say).collect();
         if running.clocks.next_due() < due {
             self.sooner.notify_one();
@@ -271,23 +368,24 @@ impl LeaseKeeper {
         self.sooner.notify_one();
     }
 
-    fn take_due(&self) -> Vec<Leased> {
+    /// Takes the leases that are to expire now. `silent` are the replicas that may have clients and do not respond.
+    fn take_due(&self, silent: &[NodeId]) -> Vec<Leased> {
         let now = self.now();
         let mut running = self.running();
         let Some(running) = running.as_mut() else {
             return Vec::new();
         };
-        let due = running.clocks.take_due(now, EXPIRIES_PER_COMMAND);
-        if now >= running.crowded_until {
-            return due;
-        }
-        let (sessions, due): (Vec<_>, Vec<_>) = due
-            .into_iter()
-            .partition(|lease| matches!(lease, Leased::Session(_)));
-        running.clocks.put_back(&sessions);
-        for session in sessions {
-            running.clocks.clear(session, running.crowded_until);
-        }
+        let mut due = running.clocks.take_due(now, EXPIRIES_PER_COMMAND);
+        due.retain(|lease| {
+            let until = running
+                .extended_until(*lease, silent)
+                .filter(|until| *until > now);
+            if let Some(until) = until {
+                running.clocks.put_back(&[*lease]);
+                running.clocks.clear(*lease, until);
+            }
+            until.is_none()
+        });
         due
     }
 
@@ -304,7 +402,7 @@ impl LeaseKeeper {
 }
 
 /// Proposes expiries, and follows the sessions that come and go, until `end`.
-pub(crate) async fn run(duties: Duties, end: CancellationToken) {
+pub(crate) async fn run(duties: Duties, term: Term, end: CancellationToken) {
     let keeper = &duties.leases;
     // The clocks were started from an image at least as new as this revision; what comes after is news.
     let mut watcher = match duties.hub.watch(duties.published.image().revision().next()) {
@@ -326,7 +424,7 @@ pub(crate) async fn run(duties: Duties, end: CancellationToken) {
                 Err(Cancelled::Stopped) => return,
                 // Too far behind to follow: start over from the present state, at full time to live.
                 Err(Cancelled::Compacted { .. }) => {
-                    keeper.claim(&duties.published.image());
+                    keeper.claim(term, &duties.published.image());
                     match duties.hub.watch(duties.published.image().revision().next()) {
                         Ok(fresh) => watcher = fresh,
                         Err(_) => return,
@@ -359,7 +457,9 @@ fn follow(duties: &Duties, changes: &[quorate_machine::Change]) {
 }
 
 async fn expire(duties: &Duties) {
-    let due = duties.leases.take_due();
+    let mut silent: Vec<_> = duties.members.borrow().iter().map(|member| member.node).collect();
+    silent.retain(|node| duties.board.is_silent(*node));
+    let due = duties.leases.take_due(&silent);
     let (mut sessions, mut grants) = (Vec::new(), Vec::new());
     for lease in &due {
         match lease {
@@ -449,19 +549,19 @@ mod tests {
         let image = with_sessions(COUNT);
         let leases: Vec<_> = image.leases().collect();
         let keeper = LeaseKeeper::new(None, OrphanCounters::default());
-        keeper.claim(&image);
+        keeper.claim(Term(1), &image);
         let crowded = resume_within(COUNT) * CROWDED;
         // They take far longer than a time to live, one after the other.
         for lease in &leases[..10] {
             advance(crowded - Duration::from_millis(1)).await;
             assert!(keeper.renew(lease.id, Instant::now()).is_some());
-            assert_eq!(keeper.take_due(), []);
+            assert_eq!(keeper.take_due(&[]), []);
             keeper.suspect(leases[10], Duration::ZERO);
-            assert_eq!(keeper.take_due(), [], "its stream broke in the crowd");
+            assert_eq!(keeper.take_due(&[]), [], "its stream broke in the crowd");
         }
         assert!((crowded * 9).as_millis() > 2 * u128::from(SESSION_TTL_MS_MIN));
         advance(crowded).await;
-        let ended = keeper.take_due();
+        let ended = keeper.take_due(&[]);
         assert!(ended.contains(&Leased::Session(leases[10].id)), "now it is dead");
         assert!(
             !ended.contains(&Leased::Session(leases[9].id)),
@@ -472,9 +572,60 @@ mod tests {
         assert!(keeper.renew(leases[9].id, Instant::now()).is_some());
         keeper.suspect(leases[9], Duration::ZERO);
         assert_eq!(
-            keeper.take_due(),
+            keeper.take_due(&[]),
             [Leased::Session(leases[9].id)],
             "who renews again is no crowd"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crowd_after_every_election_does_not_keep_a_session_alive() {
+        const COUNT: u64 = 500;
+        let image = with_sessions(COUNT);
+        let keeper = LeaseKeeper::new(None, OrphanCounters::default());
+        let began = Instant::now();
+        let crowded = resume_within(COUNT) * CROWDED;
+        for term in 1.. {
+            keeper.claim(Term(term), &image);
+            keeper.inherit(&keeper.idle_in(Term(term - 1)).expect("an earlier term"));
+            advance(crowded / 2).await;
+            keeper.confirmed(Instant::now());
+            if !keeper.take_due(&[]).is_empty() {
+                break;
+            }
+            assert!(began.elapsed() < CROWD_WAIT_MAX * 2, "no session has expired");
+            keeper.renounce();
+        }
+        assert!(began.elapsed() > CROWD_WAIT_MAX, "the crowd gave no protection");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_time_adds_up_when_a_leader_keeps_losing_its_majority() {
+        let image = with_sessions(1);
+        let keeper = LeaseKeeper::new(None, OrphanCounters::default());
+        let mut due = Vec::new();
+        for _ in 0..3 {
+            keeper.claim(Term(2), &image);
+            advance(Duration::from_millis(SESSION_TTL_MS_MIN * 2 / 5)).await;
+            keeper.confirmed(Instant::now());
+            due.push(keeper.take_due(&[]).len());
+            keeper.renounce();
+            advance(Duration::from_secs(60)).await;
+        }
+        assert_eq!(due, [0, 0, 1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clocks_that_restart_within_a_term_ignore_the_previous_leader() {
+        let image = with_sessions(1);
+        let session = image.leases().next().expect("a session").id;
+        let keeper = LeaseKeeper::new(None, OrphanCounters::default());
+        keeper.claim(Term(2), &image);
+        assert_eq!(keeper.idle_in(Term(2)), None, "it may still renew");
+        let ttl = keeper.renew(session, Instant::now()).expect("it lives");
+        keeper.claim(Term(2), &image);
+        keeper.inherit(&[(Leased::Session(session), ttl)]);
+        advance(ttl / 2).await;
+        assert_eq!(keeper.take_due(&[]), []);
     }
 }

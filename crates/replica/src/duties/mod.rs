@@ -10,6 +10,7 @@ pub(crate) mod compaction;
 pub(crate) mod features;
 pub(crate) mod guard;
 pub(crate) mod kv_leases;
+pub(crate) mod lease_handover;
 pub(crate) mod lease_keeper;
 pub(crate) mod orphans;
 pub(crate) mod planning;
@@ -23,12 +24,15 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::barrier::Barrier;
 use crate::leadership::Leadership;
 use crate::liveness::board::Board;
 use crate::metrics::PlanningMetrics;
+use crate::peer::client::Peers;
 use crate::proposer::Proposer;
 use crate::published::Published;
 use crate::watch::WatchHub;
+use lease_handover::Succession;
 use lease_keeper::LeaseKeeper;
 use timestamps::TimestampKeeper;
 
@@ -41,6 +45,9 @@ pub(crate) struct Duties {
     pub(crate) hub: WatchHub,
     pub(crate) board: Arc<Board>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
+    pub(crate) barrier: Barrier,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) succession: watch::Receiver<Option<Succession>>,
     pub(crate) leases: Arc<LeaseKeeper>,
     pub(crate) planning: PlanningMetrics,
     pub(crate) timestamps: Arc<TimestampKeeper>,
@@ -88,8 +95,9 @@ impl Duties {
 
     fn claim(&self, term: Term, duties: &mut JoinSet<()>, end: &CancellationToken) {
         tracing::info!(term = term.0, "starting the leader's background tasks");
-        self.leases.claim(&self.published.image());
-        duties.spawn(lease_keeper::run(self.clone(), end.clone()));
+        self.leases.claim(term, &self.published.image());
+        duties.spawn(lease_keeper::run(self.clone(), term, end.clone()));
+        duties.spawn(lease_handover::run(self.clone(), term, end.clone()));
         duties.spawn(clients::run(self.clone(), end.clone()));
         duties.spawn(features::run(self.clone(), end.clone()));
         duties.spawn(planning::run(self.clone(), end.clone()));

@@ -90,18 +90,19 @@ pub(crate) async fn read_index(
     })
 }
 
-/// Renews leases of etcd's, or says how long they have; `vouching` as for a read.
+/// Renews leases of etcd's, or says how long they have. `vouches`: the follower `from` will check its own vote, as for a read.
 pub(crate) async fn ask_leases(
     group: &Group,
-    vouching: Option<NodeId>,
+    from: NodeId,
+    vouches: bool,
     questions: &[LeaseQuestion],
     patience: Duration,
 ) -> Result<Vouched<Vec<LeaseSaid>>, Unavailable> {
     let arrived = Instant::now();
-    let Vouched { said, if_follows } = read_index(group, vouching, patience).await?;
+    let Vouched { said, if_follows } = read_index(group, vouches.then_some(from), patience).await?;
     let applied = timeout_at(arrived + patience, group.published.reached(said)).await;
     applied.map_err(|_| Unavailable::TimedOut)?;
-    let said = group.kv_leases.answer(questions, arrived)?;
+    let said = group.kv_leases.answer(questions, Some(from), arrived)?;
     Ok(Vouched { said, if_follows })
 }
 

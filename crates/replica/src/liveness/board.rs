@@ -116,6 +116,11 @@ impl Board {
         dead && !state.open.contains_key(&boot)
     }
 
+    /// Whether the link to `peer` broke without evidence of a crash: it is frozen or unreachable, or its host is down.
+    pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
+        self.dial_first(peer).is_some()
+    }
+
     /// What is known of `peer`.
     pub(crate) fn peer(&self, peer: NodeId) -> PeerView {
         let state = self.state();

@@ -4,18 +4,23 @@
 
 use std::time::Duration;
 
+use quorate_machine::{KvGrant, LeaseId};
+use quorate_types::Revision;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::convert::required;
 use super::forwarded::{from_reign, from_unavailable, to_condition, to_patience, to_unavailable};
 use super::wire;
+use crate::duties::clocks::{Idle, Leased};
 use crate::duties::kv_leases::{Asked, KvLeaseTime, LeaseQuestion, LeaseSaid};
 use crate::unavailable::Unavailable;
 use crate::vouch::Vouched;
 
 /// Questions in one call at most.
 pub(crate) const QUESTIONS_PER_CALL_MAX: usize = 8_192;
+/// As many idle leases as always fit in a peer message. Any others keep their full TTL.
+const IDLE_LEASES_MAX: usize = 400_000;
 
 pub(crate) fn to_questions(questions: &[LeaseQuestion], patience: Duration) -> wire::AskLeasesRequest {
     let to_wire = |question: &LeaseQuestion| wire::LeaseQuestion {
@@ -130,6 +135,40 @@ pub(crate) fn from_said(
     })
 }
 
+pub(crate) fn to_idle(idle: &[Idle]) -> wire::IdleLeasesResponse {
+    use wire::idle_lease::Id;
+    let to_wire = |(lease, idle): &Idle| {
+        let (id, granted) = match *lease {
+            Leased::Session(session) => (Id::Session(session.0), 0),
+            Leased::Kv(grant) => (Id::Lease(grant.lease), grant.granted.0),
+        };
+        wire::IdleLease {
+            id: Some(id),
+            granted,
+            idle_ms: u64::try_from(idle.as_millis()).unwrap_or(u64::MAX),
+        }
+    };
+    wire::IdleLeasesResponse {
+        leases: idle.iter().take(IDLE_LEASES_MAX).map(to_wire).collect(),
+    }
+}
+
+/// Skips kinds of leases that only a later release knows.
+pub(crate) fn from_idle(response: wire::IdleLeasesResponse) -> Vec<Idle> {
+    use wire::idle_lease::Id;
+    let from_wire = |idle: wire::IdleLease| {
+        let lease = match idle.id? {
+            Id::Session(session) => Leased::Session(LeaseId(session)),
+            Id::Lease(lease) => Leased::Kv(KvGrant {
+                lease,
+                granted: Revision(idle.granted),
+            }),
+        };
+        Some((lease, Duration::from_millis(idle.idle_ms)))
+    };
+    response.leases.into_iter().filter_map(from_wire).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_types::{NodeId, Term};
@@ -197,6 +236,19 @@ mod tests {
         };
         assert!(from_questions(call(QUESTIONS_PER_CALL_MAX)).is_ok());
         assert!(from_questions(call(QUESTIONS_PER_CALL_MAX + 1)).is_err());
+    }
+
+    #[test]
+    fn idle_leases_read_back_and_fit_in_a_message() {
+        let longest = Duration::from_millis(u64::MAX);
+        let widest = Leased::Kv(KvGrant {
+            lease: i64::MIN,
+            granted: Revision(u64::MAX),
+        });
+        let idle = [(Leased::Session(LeaseId(0)), Duration::ZERO), (widest, longest)];
+        assert_eq!(from_idle(to_idle(&idle)), idle);
+        let too_many = to_idle(&vec![(widest, longest); IDLE_LEASES_MAX * 2]);
+        assert!(prost::Message::encoded_len(&too_many) <= quorate_types::limits::PEER_MESSAGE_BYTES_MAX);
     }
 
     #[test]

@@ -33,8 +33,8 @@ pub(super) async fn ask_leases(
     asked: wire::AskLeasesRequest,
 ) -> Result<wire::AskLeasesResponse, Status> {
     let patience = forwarded::from_patience(asked.patience_ms);
-    let vouching = asked.vouches.then_some(from);
+    let vouches = asked.vouches;
     let questions = leases::from_questions(asked)?;
-    let said = serve::ask_leases(&group, vouching, &questions, patience).await;
+    let said = serve::ask_leases(&group, from, vouches, &questions, patience).await;
     Ok(leases::to_said(said))
 }

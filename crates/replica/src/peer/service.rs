@@ -11,14 +11,14 @@ use futures_util::stream::TryReadyChunksError;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::errors::Fatal;
 use quorate_store::Store;
-use quorate_types::{BootId, Index, NodeId};
+use quorate_types::{BootId, Index, NodeId, Term};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::caller::Caller;
 use super::wire::peer_server::Peer;
-use super::{convert, forwarded, members, questions, snapshot, wire};
+use super::{convert, forwarded, leases, members, questions, snapshot, wire};
 use crate::failover::crash::DownReport;
 use crate::failover::gate::{self, Judgement};
 use crate::failover::{Reign, observed::Observed};
@@ -424,6 +424,16 @@ impl Peer for PeerService {
         request: Request<Streaming<wire::AskLeasesRequest>>,
     ) -> Result<Response<Self::AskLeasesStream>, Status> {
         self.converse(request, questions::ask_leases)
+    }
+
+    async fn idle_leases(
+        &self,
+        request: Request<wire::IdleLeasesRequest>,
+    ) -> Result<Response<wire::IdleLeasesResponse>, Status> {
+        let (group, _) = self.admit_member(&request)?;
+        let idle = group.kv_leases.leases.idle_in(Term(request.get_ref().term));
+        let idle = idle.ok_or_else(|| Status::unavailable("this replica has not stepped down yet"))?;
+        Ok(Response::new(leases::to_idle(&idle)))
     }
 
     async fn change_members(

@@ -23,6 +23,7 @@ use super::gathered::Gathered;
 use super::membership;
 use super::types::{self, Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::digests::Digests;
+use crate::duties::lease_handover::Succession;
 use crate::failover::Reign;
 use crate::fault::{Fault, Faults, chain};
 use crate::published::{Published, blocking};
@@ -43,6 +44,7 @@ pub(crate) struct StateMachine {
     digests: Arc<Digests>,
     /// The newest reign whose first entry is applied.
     applied_reign: watch::Sender<Option<Reign>>,
+    succession: watch::Sender<Option<Succession>>,
     faults: Faults,
     /// What was applied since the last snapshot was begun.
     gathered: Gathered,
@@ -67,6 +69,7 @@ impl StateMachine {
             published,
             digests,
             applied_reign,
+            succession: watch::Sender::default(),
             faults,
             gathered: Gathered::default(),
             part_bytes: 0,
@@ -77,6 +80,11 @@ impl StateMachine {
     /// Subscribes to the index of each entry that completes a part of the log.
     pub(crate) fn parts(&self) -> watch::Receiver<Index> {
         self.part_end.subscribe()
+    }
+
+    /// Subscribes to the newest leader change in the applied log.
+    pub(crate) fn succession(&self) -> watch::Receiver<Option<Succession>> {
+        self.succession.subscribe()
     }
 
     /// Raises a fault and words it for openraft, which then stops.
@@ -113,6 +121,10 @@ impl StateMachine {
             EntryPayload::Blank => {
                 self.skip(index)?;
                 let reign = Reign::of(entry.log_id.committed_leader_id());
+                self.succession.send_replace(self.applied.map(|last| Succession {
+                    previous: Reign::of(last.committed_leader_id()),
+                    next: reign,
+                }));
                 self.applied_reign.send_replace(Some(reign));
                 None
             }

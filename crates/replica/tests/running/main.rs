@@ -11,6 +11,7 @@ mod group;
 mod harness;
 mod held_network;
 mod ids;
+mod lease_timers;
 mod leases;
 mod log_size;
 mod members;

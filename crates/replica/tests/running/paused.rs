@@ -41,8 +41,26 @@ pub(crate) async fn cluster_on(
     for (index, store) in stores.iter().enumerate() {
         replicas.push(start(network, profiles, index, Arc::clone(store), snapshot).await);
     }
+    elect_first(replicas).await
+}
+
+/// Like [`cluster`], with the given `lease.orphan_grace`.
+pub(crate) async fn cluster_with_grace(
+    network: &Arc<HeldNetwork>,
+    profiles: &[Profile],
+    orphan_grace: Option<Duration>,
+) -> Vec<Replica> {
+    let mut replicas = Vec::new();
+    for index in 0..profiles.len() {
+        let (store, snapshot) = (store(&MemoryDisk::new()), SnapshotEvery::default());
+        replicas.push(start_with_grace(network, profiles, index, store, snapshot, orphan_grace).await);
+    }
+    elect_first(replicas).await
+}
+
+async fn elect_first(replicas: Vec<Replica>) -> Vec<Replica> {
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
-    let first = until("a leader", || (0..profiles.len()).find(serves)).await;
+    let first = until("a leader", || (0..replicas.len()).find(serves)).await;
     sleep(Duration::from_secs(3)).await;
     if first != 0 {
         let (_, node) = replicas[0].identity().unwrap();
@@ -69,6 +87,17 @@ pub(crate) async fn start(
     store: Arc<dyn Store>,
     snapshot: SnapshotEvery,
 ) -> Replica {
+    start_with_grace(network, profiles, index, store, snapshot, None).await
+}
+
+async fn start_with_grace(
+    network: &Arc<HeldNetwork>,
+    profiles: &[Profile],
+    index: usize,
+    store: Arc<dyn Store>,
+    snapshot: SnapshotEvery,
+    orphan_grace: Option<Duration>,
+) -> Replica {
     let (me, network) = (listed(index), network.host(index));
     let listeners = Listeners {
         liveness: network.listen(&me.liveness_address).await.unwrap(),
@@ -82,7 +111,7 @@ pub(crate) async fn start(
         snapshot,
         session_grace: Duration::from_secs(1),
         compaction: None,
-        orphan_grace: None,
+        orphan_grace,
         kv_quota_bytes: u64::MAX,
         version: "test".to_owned(),
     };

@@ -1,0 +1,242 @@
+//! When leases and sessions expire if replicas go silent or leaders keep changing. Whole clusters on a paused clock.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_replica::machine::{Command, Worker, WorkerKind};
+use quorate_replica::{KeeperNews, KeeperNewsKind, Profile, Replica};
+use tokio::time::{Instant, sleep};
+
+use crate::harness::{soon, until};
+use crate::held_network::HeldNetwork;
+use crate::paused;
+
+const TTL_S: u64 = 10;
+const TTL: Duration = Duration::from_secs(TTL_S);
+const GRACE: Option<Duration> = Some(Duration::from_secs(1));
+const LEASE: i64 = 7;
+const CONNECTION: u64 = 1;
+
+/// Three replicas, of which the first leads at the start, and one etcd lease.
+struct Cluster {
+    network: Arc<HeldNetwork>,
+    replicas: Vec<Replica>,
+}
+
+impl Cluster {
+    async fn start(orphan_grace: Option<Duration>) -> Self {
+        let network = HeldNetwork::new();
+        let replicas = paused::cluster_with_grace(&network, &[Profile::Zone; 3], orphan_grace).await;
+        let grant = Command::GrantKvLease {
+            lease: LEASE,
+            ttl_s: TTL_S,
+        };
+        let granted = replicas[0].propose_anywhere(grant, soon()).await;
+        granted.unwrap().0.unwrap();
+        Self { network, replicas }
+    }
+
+    async fn renew_at(&self, index: usize) -> bool {
+        let renewed = self.replicas[index].renew_kv_lease_by(CONNECTION, LEASE, soon());
+        renewed.await.unwrap().is_some()
+    }
+
+    fn cut_off(&self, index: usize) {
+        self.network
+            .hold(move |flow| flow.caller == index || flow.callee == index);
+    }
+
+    /// The leader of the highest term.
+    async fn leader(&self) -> usize {
+        let view = |index: usize| self.replicas[index].leadership().borrow().clone();
+        let newest = || (0..3).max_by_key(|index| (view(*index).term, view(*index).serving));
+        until("a leader", || newest().filter(|index| view(*index).serving)).await
+    }
+
+    /// Moves leadership to the next of the first `among` replicas.
+    async fn transfer(&self, among: usize) {
+        let leader = self.leader().await;
+        let (_, next) = self.replicas[(leader + 1) % among].identity().unwrap();
+        self.replicas[leader].hand_over(Some(next), soon()).await.unwrap();
+    }
+
+    /// Cuts the leader off until another is elected, as a false suspicion would.
+    async fn depose(&self) {
+        let leader = self.leader().await;
+        self.cut_off(leader);
+        while self.leader().await == leader {
+            sleep(Duration::from_millis(10)).await;
+        }
+        self.network.hold(|_| false);
+    }
+
+    async fn has_lease(&self) -> bool {
+        let image = self.replicas[self.leader().await].stale_image().unwrap();
+        image.kv_leases().get(LEASE).is_some()
+    }
+
+    async fn has_session(&self) -> bool {
+        let image = self.replicas[self.leader().await].stale_image().unwrap();
+        image.counts().sessions > 0
+    }
+}
+
+/// Checks after how many seconds `exists` turns false. Runs `disturb` every two seconds meanwhile.
+async fn assert_expires(
+    name: &str,
+    seconds: RangeInclusive<u64>,
+    exists: impl AsyncFn() -> bool,
+    disturb: impl AsyncFn(),
+) {
+    let began = Instant::now();
+    for step in 1.. {
+        sleep(Duration::from_millis(100)).await;
+        if !exists().await || began.elapsed().as_secs() > *seconds.end() {
+            break;
+        }
+        if step % 20 == 0 {
+            disturb().await;
+        }
+    }
+    let took = began.elapsed();
+    assert!(seconds.contains(&took.as_secs()), "{name}: {took:?}");
+}
+
+#[test]
+fn only_a_lease_kept_through_a_silent_replica_is_extended() {
+    // The policy, the replica that the holder renews at, the one that goes silent, and when the lease expires.
+    let cases = [
+        ("at a silent follower", GRACE, 2, 2, 40..=40),
+        ("at the silent leader", GRACE, 0, 0, 40..=42),
+        ("at another follower", GRACE, 1, 2, 10..=10),
+        ("at the leader", GRACE, 0, 2, 10..=10),
+        ("without the policy", None, 2, 2, 10..=10),
+    ];
+    for (name, grace, kept_at, silent, seconds) in cases {
+        paused::run(async {
+            let cluster = Cluster::start(grace).await;
+            assert!(cluster.renew_at(kept_at).await, "{name}");
+            cluster.cut_off(silent);
+            assert_expires(name, seconds, async || cluster.has_lease().await, async || {}).await;
+        });
+    }
+}
+
+#[test]
+fn a_holder_that_leaves_a_silent_replica_keeps_its_lease_and_loses_the_extension() {
+    for silent in [0, 2] {
+        paused::run(async {
+            let cluster = Cluster::start(GRACE).await;
+            assert!(cluster.renew_at(silent).await);
+            cluster.cut_off(silent);
+            sleep(Duration::from_secs(31)).await;
+            assert!(cluster.renew_at(1).await);
+            assert_expires("moved", 10..=10, async || cluster.has_lease().await, async || {}).await;
+        });
+    }
+}
+
+#[test]
+fn an_orphan_is_not_extended() {
+    paused::run(async {
+        let cluster = Cluster::start(GRACE).await;
+        assert!(cluster.renew_at(1).await);
+        cluster.cut_off(0);
+        // The new leader has seen no renewal, so it would extend the lease for the silent replica.
+        sleep(Duration::from_secs(6)).await;
+        let broke = KeeperNews {
+            connection: CONNECTION,
+            host: 0,
+            at: Instant::now(),
+            what: KeeperNewsKind::Broke(LEASE),
+        };
+        cluster.replicas[1].keeper_news(broke, soon()).await.unwrap();
+        assert_expires("orphan", 1..=1, async || cluster.has_lease().await, async || {}).await;
+    });
+}
+
+#[test]
+fn elections_do_not_repeat_the_extension() {
+    paused::run(async {
+        let cluster = Cluster::start(GRACE).await;
+        assert!(cluster.renew_at(2).await);
+        cluster.cut_off(2);
+        sleep(Duration::from_secs(4)).await;
+        let elect = async || cluster.transfer(2).await;
+        assert_expires("silent", 40..=50, async || cluster.has_lease().await, elect).await;
+    });
+}
+
+#[test]
+fn repeated_elections_do_not_keep_a_lease_alive() {
+    for (name, is_planned, seconds) in [("transfers", true, 10..=16), ("suspicions", false, 10..=24)] {
+        paused::run(async {
+            let cluster = Cluster::start(None).await;
+            let elect = async || match is_planned {
+                true => cluster.transfer(3).await,
+                false => cluster.depose().await,
+            };
+            assert_expires(name, seconds, async || cluster.has_lease().await, elect).await;
+        });
+    }
+}
+
+#[test]
+fn repeated_elections_do_not_keep_a_session_alive() {
+    paused::run(async {
+        let cluster = Cluster::start(None).await;
+        let worker = Worker {
+            kind: WorkerKind::Proxy,
+            name: "proxy".to_owned(),
+            address: "10.0.0.1:1".to_owned(),
+            zone: String::new(),
+            resource_group: String::new(),
+            capacity: Default::default(),
+        };
+        let sessions = cluster.replicas[0].sessions().unwrap();
+        sessions
+            .open(worker, TTL_S * 1_000, soon())
+            .await
+            .unwrap()
+            .unwrap();
+        let elect = async || cluster.transfer(3).await;
+        assert_expires("session", 10..=16, async || cluster.has_session().await, elect).await;
+    });
+}
+
+#[test]
+fn every_renewal_lasts_its_whole_ttl_through_repeated_elections() {
+    paused::run(async {
+        let cluster = Cluster::start(None).await;
+        for round in 0..6 {
+            let began = Instant::now();
+            assert!(cluster.renew_at(round % 3).await, "round {round}");
+            while began.elapsed() < TTL - Duration::from_secs(3) {
+                match round % 2 {
+                    0 => cluster.transfer(3).await,
+                    _ => cluster.depose().await,
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
+            tokio::time::sleep_until(began + TTL - Duration::from_millis(50)).await;
+        }
+        assert!(cluster.renew_at(0).await);
+    });
+}
+
+#[test]
+fn time_without_a_majority_is_not_carried_over() {
+    paused::run(async {
+        let cluster = Cluster::start(None).await;
+        cluster.transfer(3).await;
+        sleep(Duration::from_secs(2)).await;
+        let old = cluster.leader().await;
+        cluster.network.hold(|_| true);
+        sleep(Duration::from_secs(6)).await;
+        cluster.cut_off(old);
+        assert_ne!(cluster.leader().await, old);
+        cluster.network.hold(|_| false);
+        assert_expires("outage", 8..=9, async || cluster.has_lease().await, async || {}).await;
+    });
+}
