@@ -7,7 +7,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
@@ -189,11 +191,15 @@ impl Network for Tcp {
     }
 }
 
+/// HTTP/1 has no pings, so only TCP keepalive ends the idle watch of a client whose host is gone.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(120);
+
 impl Listen for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
             let (stream, remote) = TcpListener::accept(self).await?;
             stream.set_nodelay(true)?;
+            SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
             Ok(Stream::new(stream).coming_from(remote))
         })
     }

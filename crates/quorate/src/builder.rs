@@ -10,7 +10,7 @@ use quorate_etcd::limits::TOKEN_TTL;
 use quorate_etcd::{LeasePolicy, TokenChecker};
 use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
 use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
-use quorate_server::{Life, Options, Server};
+use quorate_server::{Environment, Life, Options, Server};
 use quorate_store::{DiskOptions, DiskStore, Store};
 use quorate_tls::{ClientPortSettings, ReplicaFiles};
 use quorate_types::MemberName;
@@ -324,6 +324,12 @@ impl Builder {
             Data::Given(store) => store,
             Data::Directory(path) => Arc::new(DiskStore::open(&path, DiskOptions::default()).await?),
         };
+        let flushes = Arc::clone(&store);
+        let environment = Environment {
+            etcd_version: quorate_etcd::ETCD_RELEASE,
+            etcd_message_bytes_max: quorate_etcd::limits::MESSAGE_BYTES_MAX,
+            flush_times: Box::new(move || flushes.stats().flush_times),
+        };
         let replica = Replica::start(
             config,
             store,
@@ -357,7 +363,7 @@ impl Builder {
                 &life.tasks,
             )
         };
-        let server = Server::start(replica.clone(), listeners, self.options, users, etcd);
+        let server = Server::start(replica.clone(), listeners, self.options, users, environment, etcd);
         tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));

@@ -8,16 +8,19 @@
 //!
 //! Where things are: `service` has one file for each service, `convert` takes messages apart and puts them together,
 //! `status` is the one table of errors, `leader` sends callers to who leads, `session` holds the streams of workers,
-//! `http` is the HTTP side, `server` puts everything on its listeners.
+//! `http` has the pages and etcd's JSON gateway, `server` puts everything on its listeners.
 
 mod accept;
 mod auth;
+mod authority;
 mod convert;
 mod deadline;
+mod descriptors;
 mod ended;
 mod http;
 mod leader;
 pub mod limits;
+mod metrics;
 mod preface;
 mod server;
 mod service;
@@ -26,4 +29,5 @@ mod status;
 mod streams;
 
 pub use auth::{Authorizer, Rejection};
+pub use http::Environment;
 pub use server::{Life, Listeners, Options, Server};

@@ -13,8 +13,13 @@ pub const STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes of requests that one connection may have under way before it waits.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// A client that connects has this long to say that it speaks HTTP/2.
+/// A client that connects has this long to send the HTTP/2 preface, or to begin an HTTP/1 request.
 pub const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+/// An HTTP/1 connection to the client port is closed after this long without a request. Far above the polling intervals
+/// of clients, so that a request rarely races with the close.
+pub const CLIENT_HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
+/// A client of the JSON gateway has this long to send its request, or the first one of a stream.
+pub const GATEWAY_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two HTTP/2 pings to a silent client, and the time it has to answer: a dead connection is noticed in twice this. Clients ask later,
 /// so this is how one learns that a firewall has forgotten its connection to the leader. With 5 s the simulation found clients that
 /// were still without answers when everything had been well for as long.
@@ -29,7 +34,7 @@ pub const PING_EVERY_MAX: Duration = Duration::from_secs(20);
 pub const HTTP_CONNECTIONS_MAX: usize = 256;
 /// A client of the HTTP port has this long to send the head of a request, and may be idle for as long.
 pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest head of a request to the HTTP port, bytes.
+/// Longest head of an HTTP/1 request, bytes.
 pub const HTTP_HEAD_BYTES_MAX: usize = 16 * 1024;
 /// A connection to the HTTP port is closed after this, so that a client that does not read its answer does not stay.
 pub const HTTP_CONNECTION_LIFE_MAX: Duration = Duration::from_secs(300);

@@ -1,71 +1,90 @@
-//! The first bytes of a client's connection: only who speaks HTTP/2 gets further.
+//! Detects from the first bytes of a client's connection whether it speaks HTTP/2 or HTTP/1.
 //!
-//! Promises: a stranger costs at most 24 bytes and [`GREETING_TIMEOUT`]; hyper alone would wait on a silent connection for
-//! ever, because its pings begin only after the greeting.
+//! A silent connection is closed after [`GREETING_TIMEOUT`]. hyper alone would wait forever, because its pings begin only
+//! after the preface.
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use quorate_host::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 
+use crate::authority::Repair;
 use crate::limits::GREETING_TIMEOUT;
 
-/// What every HTTP/2 client says first (RFC 9113, section 3.4).
+/// The first bytes of every HTTP/2 connection (RFC 9113, section 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A connection whose greeting was read and stands before it again.
-pub(crate) struct Greeted {
-    stream: Stream,
-    /// How much of the preface was read again.
-    again: usize,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Http1,
+    Http2,
 }
 
-/// Waits for the greeting; `None` when something else comes, or nothing.
-pub(crate) async fn expect(mut stream: Stream) -> Option<Greeted> {
-    let mut first = [0; PREFACE.len()];
-    let greeting = async {
-        let mut read = 0;
-        // Byte by byte, as they come: what is no greeting is known from its first wrong byte.
+/// A connection that can be read from its first byte again.
+pub(crate) struct Detected {
+    stream: Stream,
+    /// Read from the stream, and not yet by hyper.
+    pending: Vec<u8>,
+    repair: Option<Repair>,
+}
+
+/// `None` if the client sends something else, or nothing.
+pub(crate) async fn detect(mut stream: Stream) -> Option<(Protocol, Detected)> {
+    let (mut first, mut read) = ([0; PREFACE.len()], 0);
+    let protocol = async {
         while read < first.len() {
-            let bytes = stream.read(&mut first[read..]).await?;
-            read += bytes;
-            if bytes == 0 || first[..read] != PREFACE[..read] {
-                return Ok(false);
+            match stream.read(&mut first[read..]).await.ok()? {
+                0 => return None,
+                bytes => read += bytes,
+            }
+            if first[..read] != PREFACE[..read] {
+                // An HTTP/1 request begins with its method.
+                return first[0].is_ascii_uppercase().then_some(Protocol::Http1);
             }
         }
-        Ok::<bool, io::Error>(true)
+        Some(Protocol::Http2)
     };
-    match timeout(GREETING_TIMEOUT, greeting).await {
-        Ok(Ok(true)) => Some(Greeted { stream, again: 0 }),
-        Ok(Ok(false)) => {
-            tracing::debug!("closed a connection that does not use HTTP/2");
-            None
-        }
-        Ok(Err(_)) | Err(_) => None,
-    }
+    let Ok(Some(protocol)) = timeout(GREETING_TIMEOUT, protocol).await else {
+        tracing::debug!("closed a connection that does not use HTTP");
+        return None;
+    };
+    let detected = Detected {
+        stream,
+        pending: first[..read].to_vec(),
+        repair: (protocol == Protocol::Http2).then(Repair::default),
+    };
+    Some((protocol, detected))
 }
 
-impl AsyncRead for Greeted {
+impl AsyncRead for Detected {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.again < PREFACE.len() {
-            let left = &PREFACE[self.again..];
-            let bytes = left.len().min(buffer.remaining());
-            buffer.put_slice(&left[..bytes]);
-            self.again += bytes;
-            return Poll::Ready(Ok(()));
+        let this = self.get_mut();
+        while this.pending.is_empty() {
+            let before = buffer.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
+            let Some(repair) = this.repair.as_mut().filter(|_| buffer.filled().len() > before) else {
+                return Poll::Ready(Ok(()));
+            };
+            if !repair.filter(&buffer.filled()[before..], &mut this.pending) {
+                this.repair = None;
+            }
+            buffer.set_filled(before);
         }
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let bytes = this.pending.len().min(buffer.remaining());
+        buffer.put_slice(&this.pending[..bytes]);
+        this.pending = this.pending[bytes..].to_vec();
+        Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Greeted {
+impl AsyncWrite for Detected {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -97,37 +116,37 @@ mod tests {
 
     use super::*;
 
-    async fn greeted(chunks: &[&[u8]]) -> Option<Vec<u8>> {
-        let (mut client, server) = duplex(4_096);
-        for chunk in chunks {
-            client.write_all(chunk).await.expect("written");
-        }
-        client.shutdown().await.expect("shut down");
-        let mut stream = expect(Stream::new(server)).await?;
-        let mut all = Vec::new();
-        stream.read_to_end(&mut all).await.expect("read");
-        Some(all)
-    }
-
     #[tokio::test(start_paused = true)]
-    async fn a_greeting_is_handed_on_and_anything_else_is_not() {
-        let whole = [&PREFACE[..], b"and more"].concat();
-        let cases: Vec<(&str, Vec<&[u8]>, Option<&[u8]>)> = vec![
-            ("a greeting", vec![PREFACE], Some(PREFACE)),
-            ("a greeting and what follows", vec![&whole], Some(&whole)),
+    async fn the_protocol_is_detected_and_no_byte_is_lost() {
+        let settings = [0_u8, 0, 0, 4, 0, 0, 0, 0, 0];
+        let request = [0_u8, 0, 3, 1, 4, 0, 0, 0, 1, 0x83, 0x86, 0x84];
+        let http2 = [&PREFACE[..], &settings[..], &request[..], &b"and more"[..]].concat();
+        let cases: Vec<(&[u8], Option<Protocol>)> = vec![
+            (PREFACE, Some(Protocol::Http2)),
+            (&http2, Some(Protocol::Http2)),
+            (b"GET / HTTP/1.0\r\n\r\n", Some(Protocol::Http1)),
             (
-                "a greeting in pieces",
-                vec![&whole[..5], &whole[5..20], &whole[20..]],
-                Some(&whole),
+                b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\n\r\n",
+                Some(Protocol::Http1),
             ),
-            ("nothing", vec![], None),
-            ("half a greeting", vec![&PREFACE[..10]], None),
-            ("HTTP/1.1", vec![b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"], None),
-            ("TLS", vec![&[0x16, 0x03, 0x01, 0x02, 0x00]], None),
-            ("garbage", vec![&[0xff; 4_000]], None),
+            (b"", None),
+            (&PREFACE[..10], None),
+            (&[0x16, 0x03, 0x01, 0x02, 0x00], None),
+            (&[0xff; 4_000], None),
         ];
-        for (case, chunks, want) in cases {
-            assert_eq!(greeted(&chunks).await.as_deref(), want, "{case}");
+        for (bytes, want) in cases {
+            for piece in [1, 4_096] {
+                let (mut client, server) = duplex(piece);
+                let write = async move { client.write_all(bytes).await };
+                let read = async {
+                    let (protocol, mut stream) = detect(Stream::new(server)).await?;
+                    let mut all = Vec::new();
+                    stream.read_to_end(&mut all).await.unwrap();
+                    assert_eq!(all, bytes);
+                    Some(protocol)
+                };
+                assert_eq!(tokio::join!(write, read).1, want, "{bytes:?}");
+            }
         }
     }
 
@@ -135,7 +154,7 @@ mod tests {
     async fn silence_is_not_waited_for() {
         let (_client, server) = duplex(64);
         let began = tokio::time::Instant::now();
-        assert!(expect(Stream::new(server)).await.is_none());
+        assert!(detect(Stream::new(server)).await.is_none());
         assert_eq!(began.elapsed(), GREETING_TIMEOUT);
     }
 }

@@ -4,10 +4,12 @@
 //! client that misbehaves loses its own connection and nothing else. [`Server::drain`] lets calls end and sends streams
 //! elsewhere, within a bound. Left out on purpose: the order in which a process stops; see the crate `quorate`.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::server::conn::http2;
+use axum::Router;
+use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_host::{Listener, ServedConnection, Stream, open_files_max};
 use quorate_replica::{Leadership, Replica};
@@ -21,13 +23,14 @@ use tonic::service::Routes;
 use crate::accept::{ConnectionLimits, accept};
 use crate::auth::Authorizer;
 use crate::ended::{Seen, judge};
-use crate::http;
+use crate::http::{self, Environment};
 use crate::leader::Led;
 use crate::limits::{
-    CONNECTION_WINDOW_BYTES, PING_EVERY, PING_EVERY_MAX, PING_LATER, STREAM_WINDOW_BYTES,
-    STREAMS_PER_CONNECTION_MAX,
+    CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES, HTTP_HEAD_BYTES_MAX, PING_EVERY, PING_EVERY_MAX,
+    PING_LATER, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
-use crate::preface;
+use crate::metrics::MeteredRoutes;
+use crate::preface::{self, Protocol};
 use crate::service::{Services, settle};
 use crate::session::attachments::Attachments;
 use crate::streams::{Calls, Executor};
@@ -37,7 +40,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The bound addresses.
 pub struct Listeners {
-    /// Of the clients' gRPC.
+    /// Of gRPC and etcd's HTTP API.
     pub clients: Listener,
     /// Of probes, metrics and the status page; absent when they are turned off.
     pub http: Option<Listener>,
@@ -96,6 +99,7 @@ impl Server {
         listeners: Listeners,
         options: Options,
         authorizer: Arc<dyn Authorizer>,
+        environment: Environment,
         beside: impl FnOnce(&Life) -> Routes,
     ) -> Self {
         let runtime = options.runtime.clone();
@@ -125,8 +129,11 @@ impl Server {
             ending: server.ending.clone(),
             tasks: tasks.clone(),
         };
+        let routes = MeteredRoutes::new(services.routes(beside(&life)));
+        let routers = http::routers(replica, routes.clone(), environment);
         let connections = Connections {
-            routes: services.routes(beside(&life)),
+            routes,
+            pages: routers.client_port,
             streams_max: STREAMS_PER_CONNECTION_MAX,
             tasks: server.clients.clone(),
             draining: server.draining.clone(),
@@ -145,7 +152,7 @@ impl Server {
         // Probes are answered however many clients there are.
         drop(entered);
         if let Some(listener) = listeners.http {
-            let (pages, cut) = (http::router(replica), server.cut.clone());
+            let (pages, cut) = (routers.http_port, server.cut.clone());
             let serve = move |stream| http::serve(stream, pages.clone(), cut.clone());
             let (tracker, cut) = (tasks.clone(), server.cut.clone());
             tasks.spawn(accept(listener, limits.http, tracker, cut, serve));
@@ -217,7 +224,8 @@ fn ping_every(tasks: usize) -> Duration {
 /// What a client's connection is served with.
 #[derive(Clone)]
 struct Connections {
-    routes: Routes,
+    routes: MeteredRoutes,
+    pages: Router,
     streams_max: u32,
     tasks: TaskTracker,
     draining: CancellationToken,
@@ -227,18 +235,63 @@ struct Connections {
 impl Connections {
     async fn serve(self, stream: Stream) {
         let served = ServedConnection::new(stream.remote());
-        let greeted = tokio::select! {
-            greeted = preface::expect(stream) => greeted,
+        let detected = tokio::select! {
+            detected = preface::detect(stream) => detected,
             () = self.draining.cancelled() => None,
         };
-        let Some(greeted) = greeted else {
+        let Some((protocol, stream)) = detected else {
             return;
         };
-        let ping_every = ping_every(self.tasks.len());
         let open = TaskTracker::new();
+        let calls = Calls {
+            routes: self.routes.clone(),
+            pages: self.pages.clone(),
+            connection: served.connection(),
+            open: open.clone(),
+            streams_max: self.streams_max as usize,
+        };
+        let (seen, sight) = Seen::new(stream);
+        let io = TokioIo::new(seen);
+        let ended = match protocol {
+            Protocol::Http1 => {
+                let connection = Box::pin(http1_builder().serve_connection(io, calls));
+                self.run(connection, |connection| connection.graceful_shutdown())
+                    .await
+            }
+            Protocol::Http2 => {
+                let connection = Box::pin(self.http2_builder(open).serve_connection(io, calls));
+                self.run(connection, |connection| connection.graceful_shutdown())
+                    .await
+            }
+        };
+        let Some(ended) = ended else {
+            return;
+        };
+        let is_ending = self.draining.is_cancelled();
+        served.ended(judge(sight.met(), (&ended).into(), is_ending));
+        if let Err(error) = ended {
+            tracing::debug!(%error, "a client connection broke");
+        }
+    }
+
+    /// Runs a connection to its end, and shuts it down when the server drains. `None` if it was cut off.
+    async fn run<C: Future>(
+        &self,
+        mut connection: Pin<Box<C>>,
+        shut_down: impl FnOnce(Pin<&mut C>),
+    ) -> Option<C::Output> {
+        tokio::select! {
+            ended = &mut connection => return Some(ended),
+            () = self.draining.cancelled() => shut_down(connection.as_mut()),
+        }
+        self.cut.run_until_cancelled(connection).await
+    }
+
+    fn http2_builder(&self, open: TaskTracker) -> http2::Builder<Executor> {
+        let ping_every = ping_every(self.tasks.len());
         let mut builder = http2::Builder::new(Executor {
             tasks: self.tasks.clone(),
-            open: open.clone(),
+            open,
         });
         builder
             .timer(TokioTimer::new())
@@ -252,35 +305,20 @@ impl Connections {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .keep_alive_interval(ping_every)
             .keep_alive_timeout(ping_every);
-        let calls = Calls {
-            routes: self.routes,
-            connection: served.connection(),
-            open,
-            streams_max: self.streams_max as usize,
-        };
-        let (seen, sight) = Seen::new(greeted);
-        let connection = builder.serve_connection(TokioIo::new(seen), calls);
-        let mut connection = Box::pin(connection);
-        let ended = tokio::select! {
-            ended = &mut connection => Some(ended),
-            () = self.draining.cancelled() => None,
-        };
-        let ended = match ended {
-            Some(ended) => ended,
-            None => {
-                connection.as_mut().graceful_shutdown();
-                tokio::select! {
-                    ended = connection => ended,
-                    () = self.cut.cancelled() => return,
-                }
-            }
-        };
-        let is_ending = self.draining.is_cancelled();
-        served.ended(judge(sight.met(), (&ended).into(), is_ending));
-        if let Err(error) = ended {
-            tracing::debug!(%error, "a client connection broke");
-        }
+        builder
     }
+}
+
+fn http1_builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(CLIENT_HTTP1_IDLE_MAX)
+        .max_buf_size(HTTP_HEAD_BYTES_MAX)
+        // As etcd writes them, for clients that compare `Transfer-Encoding` literally.
+        .title_case_headers(true)
+        .auto_date_header(false);
+    builder
 }
 
 #[cfg(test)]
@@ -300,7 +338,8 @@ mod tests {
         let (_reporter, health) = tonic_health::server::health_reporter();
         let tasks = TaskTracker::new();
         let connections = Connections {
-            routes: Routes::new(health),
+            routes: MeteredRoutes::new(Routes::new(health)),
+            pages: Router::new(),
             streams_max: 3,
             tasks: tasks.clone(),
             draining: CancellationToken::new(),

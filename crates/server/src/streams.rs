@@ -4,19 +4,22 @@
 //! and a call beyond ours is rejected.
 
 use std::convert::Infallible;
-use std::future::{Ready, ready};
+use std::future::ready;
 
-use futures_util::future::Either;
-use http::{Request, Response};
+use axum::Router;
+use axum::response::IntoResponse;
+use futures_util::FutureExt;
+use futures_util::future::Map;
+use http::header::CONTENT_TYPE;
+use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
-use quorate_host::Connection;
+use quorate_host::{BoxFuture, Connection};
 use quorate_replica::Unavailable;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
-use tonic::service::Routes;
 use tower::ServiceExt;
-use tower::util::Oneshot;
 
+use crate::metrics::MeteredRoutes;
 use crate::status;
 
 /// Runs the streams of a connection as tasks.
@@ -37,27 +40,56 @@ where
     }
 }
 
-/// Routes the calls of a connection.
+/// Routes the requests of a connection, of either HTTP version.
 pub(crate) struct Calls {
-    pub(crate) routes: Routes,
+    pub(crate) routes: MeteredRoutes,
+    /// Everything that is not gRPC.
+    pub(crate) pages: Router,
     pub(crate) connection: Connection,
     /// The same as [`Executor::open`].
     pub(crate) open: TaskTracker,
     pub(crate) streams_max: usize,
 }
 
+impl Calls {
+    /// HTTP/2 alone does not mean gRPC: over TLS, curl and Prometheus negotiate it too.
+    fn is_grpc(&self, request: &Request<Incoming>) -> bool {
+        let content_type = request.headers().get(CONTENT_TYPE);
+        request.version() == Version::HTTP_2
+            && (content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+                || self.routes.has(request.uri().path()))
+    }
+
+    fn route(&self, mut request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
+        let is_grpc = self.is_grpc(&request);
+        if self.open.len() >= self.streams_max {
+            let what = "too many streams on this connection";
+            return Box::pin(ready(match is_grpc {
+                true => status::unavailable(&Unavailable::Overloaded { what }).into_http(),
+                false => (StatusCode::TOO_MANY_REQUESTS, what)
+                    .into_response()
+                    .map(Body::new),
+            }));
+        }
+        request.extensions_mut().insert(self.connection.clone());
+        if is_grpc {
+            return self.routes.call(request);
+        }
+        let response = self.pages.clone().oneshot(request);
+        Box::pin(async move {
+            let Ok(response) = response.await;
+            response.map(Body::new)
+        })
+    }
+}
+
 impl hyper::service::Service<Request<Incoming>> for Calls {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Either<Ready<Result<Response<Body>, Infallible>>, Oneshot<Routes, Request<Incoming>>>;
+    type Future =
+        Map<BoxFuture<'static, Response<Body>>, fn(Response<Body>) -> Result<Response<Body>, Infallible>>;
 
-    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
-        if self.open.len() >= self.streams_max {
-            let what = "too many streams on this connection";
-            let rejection = status::unavailable(&Unavailable::Overloaded { what });
-            return Either::Left(ready(Ok(rejection.into_http())));
-        }
-        request.extensions_mut().insert(self.connection.clone());
-        Either::Right(self.routes.clone().oneshot(request))
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        self.route(request).map(Ok as fn(_) -> _)
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_types::Histogram;
+
 /// Figures of a running store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStats {
@@ -12,6 +14,8 @@ pub struct StoreStats {
     pub flush_p50: Duration,
     /// 99th percentile of the same flushes.
     pub flush_p99: Duration,
+    /// The durations of all flushes since the store was opened.
+    pub flush_times: Histogram,
     /// Entries that those flushes made durable since the store was opened; divided by `flushes`, the group size.
     pub entries_flushed: u64,
     /// Age of the oldest write that is not durable yet; `None` when all is. A stuck disk shows here first.
@@ -33,6 +37,7 @@ pub(crate) struct Flushes {
     count: u64,
     entries: u64,
     recent: Vec<Duration>,
+    all: Histogram,
 }
 
 impl Flushes {
@@ -50,6 +55,7 @@ impl Flushes {
             Some(old) => *old = took,
             None => self.recent.push(took),
         }
+        self.all.record(took);
         self.count += 1;
         self.entries += u64::try_from(entries).unwrap_or(0);
     }
@@ -63,6 +69,7 @@ impl Flushes {
             flushes: self.count,
             flush_p50: percentile(50),
             flush_p99: percentile(99),
+            flush_times: self.all,
             entries_flushed: self.entries,
             ..StoreStats::default()
         }
@@ -94,6 +101,7 @@ mod tests {
         }
         let stats = flushes.stats();
         assert_eq!((stats.flushes, stats.entries_flushed), (2048, 3072));
+        assert_eq!(stats.flush_times.count(), 2048);
         assert_eq!(stats.flush_p50, Duration::from_micros(512));
         assert_eq!(stats.flush_p99, Duration::from_micros(1013));
     }

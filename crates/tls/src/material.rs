@@ -133,7 +133,8 @@ pub(crate) fn client_port(
     } else {
         vec![&TLS13]
     };
-    accepting(own, clients, Arc::new(provider), &versions, &[H2]).map_err(|error| cert.unusable(error))
+    let protocols = [H2, b"http/1.1", b"http/1.0"];
+    accepting(own, clients, Arc::new(provider), &versions, &protocols).map_err(|error| cert.unusable(error))
 }
 
 /// How connections are accepted, in one of these versions of TLS.

@@ -4,6 +4,7 @@
 //! IO, clocks, randomness, and any encoding (durable forms live in `quorate-format`, wire forms in `quorate-api`
 //! and in the peer protocol of `quorate-replica`).
 
+mod histogram;
 mod id;
 pub mod limits;
 mod member;
@@ -11,6 +12,7 @@ mod position;
 pub mod sabotage;
 mod timestamp;
 
+pub use histogram::Histogram;
 pub use id::{BootId, ClientId, ClusterId, Epoch, Incarnation, LogTime, NodeId, ParseIdError, Revision};
 pub use member::{AddressError, Member, MemberName, NameError, check_address};
 pub use position::{Index, Position, Term};

@@ -14,8 +14,9 @@ use crate::serve::parse_list;
 const INTRODUCTION: &str = "\
 # Metrics
 
-Each replica serves these metrics in the OpenMetrics text format at `/metrics` on its HTTP port, 9091 by default.
+Each replica serves these metrics in the OpenMetrics text format at `/metrics` on its HTTP port and its client port.
 A histogram has the usual `_bucket`, `_sum` and `_count` series. The `node` label is the node ID of a peer.
+A gRPC method has series from its first call on.
 
 ";
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -51,16 +52,23 @@ pub(super) async fn page() -> String {
 async fn complete_table(replicas: &[Coordinator]) -> String {
     loop {
         for replica in replicas {
-            let mut stream = TcpStream::connect(replica.http_address().unwrap()).await.unwrap();
-            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
-            let mut response = String::new();
-            stream.read_to_string(&mut response).await.unwrap();
-            if let Some(table) = table(response.split_once("\r\n\r\n").unwrap().1) {
+            let address = &replica.listed().client_address;
+            request(address, "POST /v3/maintenance/status").await;
+            if let Some(table) = table(&request(address, "GET /metrics").await) {
                 return table;
             }
         }
         sleep(Duration::from_millis(50)).await;
     }
+}
+
+async fn request(address: &str, method_and_path: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let head = format!("{method_and_path} HTTP/1.0\r\n\r\n");
+    stream.write_all(head.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
 /// `None` if a metric has no sample.
@@ -96,8 +104,9 @@ fn labels(samples: &[&str]) -> String {
     }
     labels.remove("le");
     let describe = |(name, values)| match name {
-        // Its values depend on which replica leads.
-        "node" => "`node`".to_owned(),
+        // Their values depend on the replica and on the calls that it has served.
+        "node" | "server_id" | "server_version" | "version" => format!("`{name}`"),
+        _ if str::starts_with(name, "grpc_") => format!("`{name}`"),
         _ => format!("`{name}`: {}", code(values)),
     };
     labels.into_iter().map(describe).collect::<Vec<_>>().join("; ")

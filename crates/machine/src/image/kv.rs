@@ -89,6 +89,12 @@ impl Image {
         self.state.user.bytes()
     }
 
+    /// The number of keys. O(1).
+    #[must_use]
+    pub fn kv_key_count(&self) -> u64 {
+        self.state.user.rows().len() as u64
+    }
+
     /// Its revision.
     #[must_use]
     pub fn kv_revision(&self) -> Revision {

@@ -58,6 +58,12 @@ impl KvLeases {
         self.rows.revision()
     }
 
+    /// The number of leases. O(1).
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.rows.len() as u64
+    }
+
     /// A lease by its id.
     #[must_use]
     pub fn get(&self, lease: i64) -> Option<KvLease> {

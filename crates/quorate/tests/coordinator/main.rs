@@ -9,6 +9,7 @@ mod etcd;
 mod etcd_auth;
 mod etcd_operators;
 mod examples;
+mod gateway;
 mod health;
 mod hostile;
 mod http;

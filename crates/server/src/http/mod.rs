@@ -1,16 +1,9 @@
-//! The HTTP side, for probes, metrics and people: plain HTTP/1.1, read-only.
+//! Everything that is not gRPC: probes, metrics, the status page and etcd's JSON gateway. See docs/monitoring.md.
 //!
-//! | path | answer |
-//! |---|---|
-//! | `/livez`, `/healthz` | 200 while the process works; 503 once a fault has stopped the replica. Looks at nothing but this replica, so a probe on it never restarts a replica for the sake of another |
-//! | `/readyz` | 200 when clients may be sent here, 503 and one line why otherwise |
-//! | `/metrics` | OpenMetrics text |
-//! | `/status.json` | everything that this replica knows of itself |
-//! | `/` | the same as a page |
-//!
-//! Promises: any other path is 404, any other method 405; bodies are not read; heads are bounded in size and time, and
-//! connections in number and life.
+//! The HTTP port is read-only: it reads no bodies, and bounds the size and time of heads and the life of connections.
 
+mod etcd;
+mod gateway;
 mod json;
 mod page;
 
@@ -18,8 +11,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper::server::conn::http1;
@@ -27,27 +20,70 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use quorate_host::Stream;
 use quorate_replica::{Fault, Readiness, Replica, chain};
+use quorate_types::Histogram;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::{HTTP_CONNECTION_LIFE_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_TIMEOUT};
+use crate::metrics::{self, MeteredRoutes};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The pages of a replica.
-pub(crate) fn router(replica: Replica) -> Router {
-    Router::new()
+/// What the HTTP endpoints need from the etcd API and the store, which this crate does not depend on.
+pub struct Environment {
+    /// The etcd version that clients see.
+    pub etcd_version: &'static str,
+    /// The largest gRPC message that the etcd services read.
+    pub etcd_message_bytes_max: usize,
+    /// Returns the durations of all log flushes so far.
+    pub flush_times: Box<dyn Fn() -> Histogram + Send + Sync>,
+}
+
+/// The routers of the two ports.
+pub(crate) struct Routers {
+    pub(crate) client_port: Router,
+    pub(crate) http_port: Router,
+}
+
+struct Shared {
+    replica: Replica,
+    routes: MeteredRoutes,
+    environment: Environment,
+}
+
+pub(crate) fn routers(replica: Replica, routes: MeteredRoutes, environment: Environment) -> Routers {
+    let gateway = gateway::router(routes.clone(), environment.etcd_message_bytes_max);
+    let shared = Shared {
+        replica: replica.clone(),
+        routes,
+        environment,
+    };
+    let both: Router = Router::new()
+        .route("/version", get(version))
+        .route("/health", get(health))
+        .route("/metrics", get(metrics_page))
+        .with_state(Arc::new(shared));
+    let client_port: Router = Router::new()
+        .route("/livez", get(probe))
+        .route("/livez/{check}", get(probe))
+        .route("/readyz", get(probe))
+        .route("/readyz/{check}", get(probe))
+        .with_state(replica.clone());
+    let http_port: Router = Router::new()
         .route("/", get(status_page))
         .route("/livez", get(livez))
         .route("/healthz", get(livez))
         .route("/readyz", get(readyz))
-        .route("/metrics", get(metrics))
         .route("/status.json", get(status_json))
-        .fallback(nothing_here)
-        .with_state(replica)
+        .with_state(replica);
+    let client_port = client_port.merge(both.clone()).merge(gateway);
+    Routers {
+        client_port: client_port.fallback(not_on_client_port),
+        http_port: http_port.merge(both).fallback(nothing_here),
+    }
 }
 
 /// Serves one connection until its end, the end of its life, or `cut`.
@@ -95,8 +131,31 @@ async fn readyz(State(replica): State<Replica>) -> Response {
     }
 }
 
-async fn metrics(State(replica): State<Replica>) -> Response {
-    answer(StatusCode::OK, OPENMETRICS, replica.metrics_text())
+async fn probe(State(replica): State<Replica>, uri: Uri) -> Response {
+    let (code, body) = etcd::probe(&replica, &uri).await;
+    answer(code, TEXT, body)
+}
+
+async fn health(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
+    let (code, body) = etcd::health(&shared.replica, &uri).await;
+    answer(code, JSON, body)
+}
+
+async fn version(State(shared): State<Arc<Shared>>) -> Response {
+    answer(
+        StatusCode::OK,
+        JSON,
+        etcd::version(shared.environment.etcd_version),
+    )
+}
+
+async fn metrics_page(State(shared): State<Arc<Shared>>) -> Response {
+    let (version, flushes) = (
+        shared.environment.etcd_version,
+        (shared.environment.flush_times)(),
+    );
+    let text = metrics::text(&shared.replica, &shared.routes, version, flushes);
+    answer(StatusCode::OK, OPENMETRICS, text)
 }
 
 async fn status_json(State(replica): State<Replica>) -> Response {
@@ -114,6 +173,11 @@ async fn status_page(State(replica): State<Replica>) -> Response {
 
 async fn nothing_here() -> Response {
     let body = "not found; see /livez, /readyz, /metrics, /status.json and /\n";
+    answer(StatusCode::NOT_FOUND, TEXT, body.to_owned())
+}
+
+async fn not_on_client_port() -> Response {
+    let body = "not found; see /version, /health, /livez, /readyz, /metrics and /v3/\n";
     answer(StatusCode::NOT_FOUND, TEXT, body.to_owned())
 }
 

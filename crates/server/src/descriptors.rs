@@ -1,0 +1,17 @@
+//! The descriptors of the public protos, from which the gateway and the call metrics are derived.
+
+use std::sync::LazyLock;
+
+use prost_reflect::{DescriptorPool, MethodDescriptor};
+use quorate_api::DESCRIPTORS;
+
+pub(crate) fn pool() -> &'static DescriptorPool {
+    static POOL: LazyLock<DescriptorPool> =
+        LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("the compiled protos are valid"));
+    &POOL
+}
+
+/// The gRPC path of a method.
+pub(crate) fn path(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}

@@ -1,0 +1,119 @@
+//! etcd's `/version`, `/health`, `/livez` and `/readyz`.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use http::{StatusCode, Uri};
+use quorate_replica::machine::KvAlarmKind;
+use quorate_replica::{Readiness, Replica, chain};
+use serde_json::json;
+use tokio::time::Instant;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) fn version(server: &str) -> String {
+    let minor = server.rsplit_once('.').map_or(server, |(minor, _)| minor);
+    json!({ "etcdserver": server, "etcdcluster": format!("{minor}.0") }).to_string()
+}
+
+pub(super) async fn health(replica: &Replica, uri: &Uri) -> (StatusCode, String) {
+    let (code, health, reason) = match check_health(replica, uri).await {
+        Ok(()) => (StatusCode::OK, "true", String::new()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, "false", reason),
+    };
+    (code, json!({ "health": health, "reason": reason }).to_string())
+}
+
+async fn check_health(replica: &Replica, uri: &Uri) -> Result<(), String> {
+    if let Some(alarm) = alarms(replica).into_iter().find(|alarm| !is_excluded(uri, alarm)) {
+        return Err(format!("ALARM {alarm}"));
+    }
+    let read = if parameters(uri).any(|parameter| parameter == "serializable=true") {
+        no_fault(replica)
+    } else if replica.leadership().borrow().leader.is_none() {
+        return Err("RAFT NO LEADER".to_owned());
+    } else {
+        linearizable_read(replica).await
+    };
+    read.map_err(|why| format!("RANGE ERROR:{why}"))
+}
+
+/// `/livez` or `/readyz`, or one of their checks, as in `/readyz/linearizable_read`.
+pub(super) async fn probe(replica: &Replica, uri: &Uri) -> (StatusCode, String) {
+    let mut path = uri.path().splitn(3, '/').skip(1);
+    let checks: &[&str] = match path.next() {
+        Some("livez") => &["serializable_read"],
+        _ => &["data_corruption", "serializable_read", "linearizable_read"],
+    };
+    let only = path.next();
+    if only.is_some_and(|only| !checks.contains(&only)) {
+        return (
+            StatusCode::NOT_FOUND,
+            format!("not found; the checks are {}\n", checks.join(", ")),
+        );
+    }
+    let (mut report, mut has_failed) = (String::new(), false);
+    for &check in checks {
+        if is_excluded(uri, check) || only.is_some_and(|only| only != check) {
+            continue;
+        }
+        let result = match check {
+            "data_corruption" if alarms(replica).contains(&"CORRUPT") => {
+                Err("alarm activated: CORRUPT".to_owned())
+            }
+            "data_corruption" => Ok(()),
+            "serializable_read" => no_fault(replica),
+            _ => match replica.readiness() {
+                Readiness::Ready => linearizable_read(replica).await,
+                Readiness::NotReady { why } => Err(why),
+            },
+        };
+        has_failed |= result.is_err();
+        let _ = match result {
+            Ok(()) => writeln!(report, "[+]{check} ok"),
+            Err(why) => writeln!(report, "[-]{check} failed: {why}"),
+        };
+    }
+    if has_failed {
+        (StatusCode::SERVICE_UNAVAILABLE, report)
+    } else if parameters(uri).any(|parameter| parameter.starts_with("verbose")) {
+        (StatusCode::OK, report + "ok\n")
+    } else {
+        (StatusCode::OK, "ok\n".to_owned())
+    }
+}
+
+fn alarms(replica: &Replica) -> Vec<&'static str> {
+    let raised = replica.stale_image().map(|image| image.kv_alarms());
+    let raised = raised
+        .unwrap_or_default()
+        .into_iter()
+        .map(|alarm| match alarm.kind {
+            KvAlarmKind::NoSpace => "NOSPACE",
+            KvAlarmKind::Corrupt => "CORRUPT",
+        });
+    raised
+        .chain(replica.kv_space().is_full().then_some("NOSPACE"))
+        .collect()
+}
+
+/// A local read fails only after a fault. A replica that waits for its cluster to form must not be restarted.
+fn no_fault(replica: &Replica) -> Result<(), String> {
+    let fault = replica.fault().borrow().clone();
+    fault.map_or(Ok(()), |fault| {
+        Err(format!("stopped by a fault: {}", chain(&*fault)))
+    })
+}
+
+async fn linearizable_read(replica: &Replica) -> Result<(), String> {
+    let read = replica.read_anywhere(Instant::now() + READ_TIMEOUT).await;
+    read.map(drop).map_err(|unavailable| unavailable.to_string())
+}
+
+fn parameters(uri: &Uri) -> impl Iterator<Item = &str> {
+    uri.query().unwrap_or_default().split('&')
+}
+
+fn is_excluded(uri: &Uri, name: &str) -> bool {
+    parameters(uri).any(|parameter| parameter.strip_prefix("exclude=") == Some(name))
+}

@@ -1,0 +1,165 @@
+//! etcd's JSON gateway: `POST /v3/...` with protobuf's JSON mapping.
+//!
+//! Each request becomes an in-process gRPC call, so it passes the same authentication, limits and metrics.
+
+mod paths;
+mod requests;
+mod responses;
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use futures_util::{StreamExt, stream};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use prost_reflect::MethodDescriptor;
+use quorate_host::Connection;
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::descriptors;
+use crate::limits::GATEWAY_BODY_TIMEOUT;
+use crate::metrics::MeteredRoutes;
+use requests::Requests;
+use responses::Responses;
+
+struct Gateway {
+    routes: MeteredRoutes,
+    /// By the path below `/v3/`: the gRPC path and its method.
+    methods: HashMap<&'static str, (&'static str, MethodDescriptor)>,
+    json_bytes_max: usize,
+}
+
+/// `message_bytes_max` is the services' limit on a gRPC message.
+pub(super) fn router(routes: MeteredRoutes, message_bytes_max: usize) -> Router {
+    let mut methods = HashMap::new();
+    for service in descriptors::pool().services() {
+        for method in service.methods() {
+            let grpc_path = descriptors::path(&method);
+            let paths = paths::PATHS.iter().filter(|(_, target)| *target == grpc_path);
+            methods.extend(paths.map(|(path, target)| (*path, (*target, method.clone()))));
+        }
+    }
+    let gateway = Gateway {
+        routes,
+        methods,
+        // Base64 adds a third; the rest is for field names.
+        json_bytes_max: message_bytes_max.saturating_mul(2),
+    };
+    Router::new()
+        .route("/v3/{*path}", any(handle))
+        .route("/v3beta/{*path}", any(handle))
+        .with_state(Arc::new(gateway))
+}
+
+async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
+    match gateway.call(request).await {
+        Ok(response) => response,
+        Err(status) => failure(&status, responses::error(&status)),
+    }
+}
+
+impl Gateway {
+    async fn call(&self, request: Request) -> Result<Response, Status> {
+        let (parts, body) = request.into_parts();
+        let path = parts.uri.path().splitn(3, '/').nth(2).unwrap_or_default();
+        let (grpc_path, method) = self
+            .methods
+            .get(path)
+            .ok_or_else(|| Status::not_found("Not Found"))?;
+        if parts.method != Method::POST {
+            return Err(Status::unimplemented("Method Not Allowed"));
+        }
+        // Otherwise any web page could write to a cluster that its visitor can reach.
+        if parts.headers.contains_key(ORIGIN) {
+            return Err(Status::permission_denied(
+                "requests with an Origin header are not accepted",
+            ));
+        }
+
+        let mut requests = Requests::new(body, method.input(), self.json_bytes_max);
+        let late = |_| Status::deadline_exceeded("the request body did not arrive in time");
+        let body = if method.is_client_streaming() {
+            let first = timeout(GATEWAY_BODY_TIMEOUT, requests.next())
+                .await
+                .map_err(late)??;
+            let rest = stream::try_unfold(requests, |mut requests| async move {
+                let next = requests.next().await?;
+                Ok::<_, Status>(next.map(|frame| (frame, requests)))
+            });
+            Body::from_stream(stream::iter(first.map(Ok)).chain(rest))
+        } else {
+            Body::from(
+                timeout(GATEWAY_BODY_TIMEOUT, requests.only())
+                    .await
+                    .map_err(late)??,
+            )
+        };
+
+        let response = self.routes.call(grpc_request(parts, grpc_path, body)).await;
+        let responses = Responses::new(response, method.output());
+        match method.is_server_streaming() {
+            true => Ok(streamed(responses).await),
+            false => Ok(json(responses.unary().await?.into())),
+        }
+    }
+}
+
+fn grpc_request(parts: Parts, path: &'static str, body: Body) -> Request {
+    let mut request = Request::new(body);
+    *request.method_mut() = Method::POST;
+    *request.uri_mut() = Uri::from_static(path);
+    *request.headers_mut() = metadata(&parts.headers);
+    *request.extensions_mut() = parts.extensions;
+    // HTTP clients open and close connections at will, so the lease policy must not tie a lease to this one.
+    request.extensions_mut().remove::<Connection>();
+    request
+}
+
+fn metadata(headers: &HeaderMap) -> HeaderMap {
+    let mut metadata = HeaderMap::new();
+    for (name, value) in headers {
+        let name = match name.as_str().strip_prefix("grpc-metadata-") {
+            Some(key) => HeaderName::try_from(key).ok(),
+            None => (*name == AUTHORIZATION || *name == "grpc-timeout").then(|| name.clone()),
+        };
+        if let Some(name) = name {
+            metadata.append(name, value.clone());
+        }
+    }
+    metadata.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    metadata
+}
+
+/// One chunk for each line. As in etcd, the head waits for the first line, so that an early error sets the HTTP status.
+async fn streamed(mut responses: Responses) -> Response {
+    let first = match responses.line().await {
+        Ok(first) => first,
+        Err(status) => return failure(&status, responses::error_line(&status)),
+    };
+    let rest = stream::unfold(Some(responses), |responses| async move {
+        let mut responses = responses?;
+        match responses.line().await {
+            Ok(line) => Some((line?, Some(responses))),
+            Err(status) => Some((responses::error_line(&status), None)),
+        }
+    });
+    json(Body::from_stream(
+        stream::iter(first).chain(rest).map(Ok::<_, Infallible>),
+    ))
+}
+
+fn json(body: Body) -> Response {
+    ([(CONTENT_TYPE, "application/json")], body).into_response()
+}
+
+fn failure(status: &Status, body: Bytes) -> Response {
+    (responses::http_status(status.code()), json(body.into())).into_response()
+}

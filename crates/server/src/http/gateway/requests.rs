@@ -1,0 +1,148 @@
+//! Reads JSON requests from an HTTP body and encodes them as gRPC messages.
+
+use axum::body::{Body, BodyDataStream, Bytes};
+use futures_util::StreamExt;
+use prost::Message;
+use prost::bytes::Buf;
+use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor};
+use tonic::Status;
+
+/// The requests in one body: JSON objects, one after the other.
+pub(super) struct Requests {
+    body: BodyDataStream,
+    /// Received and not yet scanned.
+    chunk: Bytes,
+    descriptor: MessageDescriptor,
+    json_bytes_max: usize,
+}
+
+impl Requests {
+    pub(super) fn new(body: Body, descriptor: MessageDescriptor, json_bytes_max: usize) -> Self {
+        Self {
+            body: body.into_data_stream(),
+            chunk: Bytes::new(),
+            descriptor,
+            json_bytes_max,
+        }
+    }
+
+    /// The next request as a gRPC frame, or `None` at the end of the body.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let (mut json, mut scanner) = (Vec::new(), Scanner::default());
+        loop {
+            if json.is_empty() {
+                let blanks = self.chunk.len() - self.chunk.trim_ascii_start().len();
+                self.chunk.advance(blanks);
+            }
+            let end = scanner.end_in(&self.chunk);
+            json.extend_from_slice(&self.chunk.split_to(end.unwrap_or(self.chunk.len())));
+            if json.len() > self.json_bytes_max {
+                return Err(Status::resource_exhausted(format!(
+                    "grpc: received message larger than max: more than {} bytes of JSON",
+                    self.json_bytes_max
+                )));
+            }
+            if end.is_some() {
+                break;
+            }
+            match self.body.next().await {
+                Some(Ok(chunk)) => self.chunk = chunk,
+                Some(Err(error)) => {
+                    return Err(Status::cancelled(format!("cannot read the request: {error}")));
+                }
+                None if json.is_empty() => return Ok(None),
+                None => break,
+            }
+        }
+        encode(&self.descriptor, &json).map(Some)
+    }
+
+    /// The request of a call that takes only one. As in etcd, an empty body is an empty message and the rest is ignored.
+    pub(super) async fn only(mut self) -> Result<Bytes, Status> {
+        let request = self.next().await?;
+        // An HTTP/1 connection can be reused only if the body is read to its end.
+        while let Some(Ok(_)) = self.body.next().await {}
+        request.map_or_else(|| encode(&self.descriptor, b"{}"), Ok)
+    }
+}
+
+/// Finds the end of a JSON object in one pass, however the text is split into chunks. The parser validates it.
+#[derive(Default)]
+struct Scanner {
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Scanner {
+    fn end_in(&mut self, chunk: &[u8]) -> Option<usize> {
+        for (at, byte) in chunk.iter().enumerate() {
+            match *byte {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' => self.is_escaped = self.is_in_string,
+                b'"' => self.is_in_string = !self.is_in_string,
+                _ if self.is_in_string => {}
+                b'{' => self.depth += 1,
+                b'}' if self.depth <= 1 => return Some(at + 1),
+                b'}' => self.depth -= 1,
+                _ => {}
+            }
+        }
+        None
+    }
+}
+
+fn encode(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Bytes, Status> {
+    let options = DeserializeOptions::new().deny_unknown_fields(false);
+    let mut json = serde_json::Deserializer::from_slice(json);
+    let message = DynamicMessage::deserialize_with_options(descriptor.clone(), &mut json, &options)
+        .map_err(|error| Status::invalid_argument(format!("invalid JSON request: {error}")))?;
+    let message = message.encode_to_vec();
+    let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+    Ok([&[0_u8][..], &length[..], &message[..]].concat().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use quorate_api::etcdserverpb::AuthUserGetRequest;
+    use tonic::Code;
+
+    use super::*;
+    use crate::descriptors;
+
+    async fn names(json: &str, piece: usize) -> Result<Vec<String>, Code> {
+        let chunks = json.as_bytes().chunks(piece);
+        let chunks: Vec<Result<_, Infallible>> = chunks.map(|chunk| Ok(chunk.to_vec())).collect();
+        let body = Body::from_stream(futures_util::stream::iter(chunks));
+        let descriptor = descriptors::pool().get_message_by_name("etcdserverpb.AuthUserGetRequest");
+        let mut requests = Requests::new(body, descriptor.unwrap(), 64);
+        let mut names = Vec::new();
+        while let Some(frame) = requests.next().await.map_err(|status| status.code())? {
+            names.push(AuthUserGetRequest::decode(&frame[5..]).unwrap().name);
+        }
+        Ok(names)
+    }
+
+    #[tokio::test]
+    async fn objects_are_found_in_any_chunks() {
+        let long = format!(r#"{{"name":"{}"}}"#, "x".repeat(64));
+        let cases = [
+            (" \n", Ok(vec![])),
+            (r#"{"name":"a"} {}{"other":{"b":[{}]}} "#, Ok(vec!["a", "", ""])),
+            (r#"{"name":"}\"{\\"}{"name":"b"}"#, Ok(vec!["}\"{\\", "b"])),
+            (r#"{"name":"a""#, Err(Code::InvalidArgument)),
+            (r#"{"name":7}"#, Err(Code::InvalidArgument)),
+            ("[]", Err(Code::InvalidArgument)),
+            ("}", Err(Code::InvalidArgument)),
+            (long.as_str(), Err(Code::ResourceExhausted)),
+        ];
+        for (json, want) in cases {
+            let want = want.map(|names| names.into_iter().map(String::from).collect::<Vec<_>>());
+            for piece in [1, 5, 1_000] {
+                assert_eq!(names(json, piece).await, want, "{json}");
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Counts gRPC calls by method and status code, and times the unary ones. Calls through the JSON gateway count too.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use http::{HeaderMap, Request, Response};
+use http_body_util::BodyExt;
+use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
+use quorate_host::BoxFuture;
+use quorate_types::Histogram;
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tonic::{Code, Status};
+use tower::ServiceExt;
+
+use crate::descriptors;
+
+/// The `grpc_code` label of each status code, as etcd spells it.
+pub(super) const CODES: [&str; 17] = [
+    "OK",
+    "Canceled",
+    "Unknown",
+    "InvalidArgument",
+    "DeadlineExceeded",
+    "NotFound",
+    "AlreadyExists",
+    "PermissionDenied",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Aborted",
+    "OutOfRange",
+    "Unimplemented",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+    "Unauthenticated",
+];
+
+/// The totals of one method.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Totals {
+    pub(super) started: u64,
+    /// By status code.
+    pub(super) handled: [u64; CODES.len()],
+    /// Empty for a streaming method.
+    pub(super) latency: Histogram,
+    pub(super) received_bytes: u64,
+    pub(super) sent_bytes: u64,
+}
+
+pub(super) struct Method {
+    pub(super) service: String,
+    pub(super) name: String,
+    pub(super) kind: &'static str,
+    totals: Mutex<Totals>,
+}
+
+impl Method {
+    pub(super) fn totals(&self) -> MutexGuard<'_, Totals> {
+        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The gRPC services, with a count of their calls. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct MeteredRoutes {
+    routes: Routes,
+    /// By path. Other paths are not counted, so a client cannot add series.
+    methods: Arc<HashMap<String, Arc<Method>>>,
+}
+
+impl MeteredRoutes {
+    pub(crate) fn new(routes: Routes) -> Self {
+        let mut methods = HashMap::new();
+        for service in descriptors::pool().services() {
+            for method in service.methods() {
+                let kind = match (method.is_client_streaming(), method.is_server_streaming()) {
+                    (false, false) => "unary",
+                    (false, true) => "server_stream",
+                    (true, false) => "client_stream",
+                    (true, true) => "bidi_stream",
+                };
+                let metered = Method {
+                    service: service.full_name().to_owned(),
+                    name: method.name().to_owned(),
+                    kind,
+                    totals: Mutex::default(),
+                };
+                methods.insert(descriptors::path(&method), Arc::new(metered));
+            }
+        }
+        let methods = Arc::new(methods);
+        Self { routes, methods }
+    }
+
+    pub(crate) fn has(&self, path: &str) -> bool {
+        self.methods.contains_key(path)
+    }
+
+    pub(super) fn methods(&self) -> impl Iterator<Item = &Arc<Method>> {
+        self.methods.values()
+    }
+
+    pub(crate) fn call<B>(&self, request: Request<B>) -> BoxFuture<'static, Response<Body>>
+    where
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<tower::BoxError>,
+    {
+        let routes = self.routes.clone();
+        let Some(method) = self.methods.get(request.uri().path()) else {
+            return Box::pin(async move {
+                let Ok(response) = routes.oneshot(request).await;
+                response
+            });
+        };
+        let mut call = Call::start(method);
+        let method = Arc::clone(method);
+        let count = move |frame: Frame<Bytes>| {
+            method.totals().received_bytes += data_bytes(&frame);
+            frame
+        };
+        let request = request.map(|body| Body::new(body.map_frame(count)));
+        Box::pin(async move {
+            let Ok(response) = routes.oneshot(request).await;
+            // A response with the status in its headers has no body.
+            if call.note_status(response.headers()) {
+                return response;
+            }
+            response.map(|body| Body::new(MeteredBody { body, call }))
+        })
+    }
+}
+
+fn data_bytes(frame: &Frame<Bytes>) -> u64 {
+    frame.data_ref().map_or(0, |data| data.len() as u64)
+}
+
+/// A call in flight. It is counted when it is dropped: as cancelled, unless it got a status.
+struct Call {
+    method: Arc<Method>,
+    began: Instant,
+    code: Code,
+}
+
+impl Call {
+    fn start(method: &Arc<Method>) -> Self {
+        method.totals().started += 1;
+        Self {
+            method: Arc::clone(method),
+            began: Instant::now(),
+            code: Code::Cancelled,
+        }
+    }
+
+    fn note_status(&mut self, headers: &HeaderMap) -> bool {
+        let Some(code) = headers.get(Status::GRPC_STATUS) else {
+            return false;
+        };
+        self.code = Code::from_bytes(code.as_bytes());
+        true
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let took = self.began.elapsed();
+        let mut totals = self.method.totals();
+        totals.handled[self.code as usize] += 1;
+        if self.method.kind == "unary" {
+            totals.latency.record(took);
+        }
+    }
+}
+
+struct MeteredBody {
+    body: Body,
+    call: Call,
+}
+
+impl HttpBody for MeteredBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let next = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        match &next {
+            Some(Ok(frame)) => match frame.trailers_ref() {
+                Some(trailers) => _ = self.call.note_status(trailers),
+                None => self.call.method.totals().sent_bytes += data_bytes(frame),
+            },
+            Some(Err(status)) => self.call.code = status.code(),
+            None => {}
+        }
+        Poll::Ready(next)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

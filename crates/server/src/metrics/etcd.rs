@@ -1,0 +1,85 @@
+//! The metrics that etcd's alerts and dashboard use, under etcd's names, where Quorate has a true equivalent.
+
+use quorate_replica::{Role, Status};
+use quorate_types::Histogram;
+
+use super::family::Family;
+
+type Make = fn(&'static str, &'static str, f64) -> Family;
+
+/// The type, etcd's name, the help text, and the Quorate series whose sum is the value.
+#[rustfmt::skip]
+const ALIASES: &[(Make, &str, &str, &[&str])] = &[
+    (Family::gauge, "etcd_server_has_leader", "Same as quorate_has_leader", &["quorate_has_leader"]),
+    (Family::gauge, "etcd_server_is_leader", "Same as quorate_is_leader", &["quorate_is_leader"]),
+    (Family::counter, "etcd_server_leader_changes_seen", "Sum of quorate_leader_changes_total", &["quorate_leader_changes_total"]),
+    (Family::gauge, "etcd_server_proposals_committed_total", "Same as quorate_log_committed_index", &["quorate_log_committed_index"]),
+    (Family::gauge, "etcd_server_proposals_applied_total", "Same as quorate_log_applied_index", &["quorate_log_applied_index"]),
+    (
+        Family::counter, "etcd_server_proposals_failed", "Proposals that were not executed or whose outcome is unknown",
+        &["quorate_proposals_total{result=\"not_executed\"}", "quorate_proposals_total{result=\"outcome_unknown\"}"],
+    ),
+    (Family::gauge, "etcd_server_quota_backend_bytes", "Same as quorate_kv_quota_bytes", &["quorate_kv_quota_bytes"]),
+    (Family::gauge, "etcd_mvcc_db_total_size_in_bytes", "Same as quorate_kv_bytes", &["quorate_kv_bytes"]),
+    (Family::gauge, "etcd_mvcc_db_total_size_in_use_in_bytes", "Same as quorate_kv_bytes", &["quorate_kv_bytes"]),
+    (Family::gauge, "etcd_debugging_mvcc_keys_total", "Same as quorate_kv_keys", &["quorate_kv_keys"]),
+    (Family::gauge, "etcd_debugging_mvcc_current_revision", "Same as quorate_kv_revision", &["quorate_kv_revision"]),
+    (Family::gauge, "etcd_debugging_mvcc_compact_revision", "Same as quorate_kv_compacted_revision", &["quorate_kv_compacted_revision"]),
+];
+
+/// `texts` hold Quorate's own metrics of this scrape, so that both names always show the same value.
+pub(super) fn families(texts: [&str; 2], status: &Status, version: &str, flushes: Histogram) -> Vec<Family> {
+    let mut families = vec![
+        Family::info(
+            "etcd_server_version",
+            "Always 1; the label is the etcd version that clients see",
+            "server_version",
+            version.to_owned(),
+        ),
+        Family::gauge(
+            "etcd_server_is_learner",
+            "1 if this replica is a learner, otherwise 0",
+            f64::from(status.role == Role::Learner),
+        ),
+        Family::histogram(
+            "etcd_disk_wal_fsync_duration_seconds",
+            "Same as quorate_log_flush_seconds",
+            flushes,
+        ),
+    ];
+    families.extend(status.node.map(|node| {
+        let help = "Always 1; the label is the member ID in hexadecimal";
+        Family::info("etcd_server_id", help, "server_id", format!("{:x}", node.0))
+    }));
+    for &(make, name, help, series) in ALIASES {
+        let lines = texts.iter().flat_map(|text| text.lines());
+        let values = lines.filter_map(|line| series.iter().find_map(|series| value(line, series)));
+        families.extend(values.reduce(|a, b| a + b).map(|sum| make(name, help, sum)));
+    }
+    families
+}
+
+/// The value of a line that is a sample of `series`.
+fn value(line: &str, series: &str) -> Option<f64> {
+    let rest = line
+        .strip_prefix(series)
+        .filter(|rest| rest.starts_with([' ', '{']))?;
+    rest.rsplit(' ').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_samples_of_the_series_match() {
+        for (line, want) in [
+            ("a 1", Some(1.0)),
+            ("a{b=\"c d\"} 2.5", Some(2.5)),
+            ("a_max 3", None),
+            ("# HELP a 4", None),
+        ] {
+            assert_eq!(value(line, "a"), want, "{line}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Metric families whose values are read at each scrape, and their text form.
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use quorate_types::Histogram;
+
+pub(super) type Labels = Vec<(&'static str, String)>;
+
+#[derive(Debug)]
+pub(super) enum Value {
+    Counter(f64),
+    Gauge(f64),
+    Histogram(Box<Histogram>),
+}
+
+#[derive(Debug)]
+pub(super) struct Family {
+    /// Without the `_total` of a counter.
+    pub(super) name: &'static str,
+    pub(super) help: &'static str,
+    /// All of one type. A family without samples is left out.
+    pub(super) samples: Vec<(Labels, Value)>,
+}
+
+impl Family {
+    fn one(name: &'static str, help: &'static str, labels: Labels, value: Value) -> Self {
+        let samples = vec![(labels, value)];
+        Self { name, help, samples }
+    }
+
+    pub(super) fn counter(name: &'static str, help: &'static str, value: f64) -> Self {
+        Self::one(name, help, Vec::new(), Value::Counter(value))
+    }
+
+    pub(super) fn gauge(name: &'static str, help: &'static str, value: f64) -> Self {
+        Self::one(name, help, Vec::new(), Value::Gauge(value))
+    }
+
+    pub(super) fn histogram(name: &'static str, help: &'static str, value: Histogram) -> Self {
+        Self::one(name, help, Vec::new(), Value::Histogram(Box::new(value)))
+    }
+
+    /// A gauge that is always 1 and carries its information in a label.
+    pub(super) fn info(name: &'static str, help: &'static str, label: &'static str, text: String) -> Self {
+        Self::one(name, help, vec![(label, text)], Value::Gauge(1.0))
+    }
+}
+
+/// The OpenMetrics text, without the final `# EOF`.
+pub(super) fn text(families: Vec<Family>) -> String {
+    let mut registry = Registry::default();
+    for family in families {
+        registry.register_collector(Box::new(family));
+    }
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _ = encode_registry(&mut text, &registry);
+    text
+}
+
+impl Collector for Family {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let kind = match self.samples.first() {
+            None => return Ok(()),
+            Some((_, Value::Counter(_))) => MetricType::Counter,
+            Some((_, Value::Gauge(_))) => MetricType::Gauge,
+            Some((_, Value::Histogram(_))) => MetricType::Histogram,
+        };
+        let help = format!("{}.", self.help);
+        let mut encoder = encoder.encode_descriptor(self.name, &help, None, kind)?;
+        for (labels, value) in &self.samples {
+            match labels.is_empty() {
+                true => value.encode(&mut encoder)?,
+                false => value.encode(&mut encoder.encode_family(labels)?)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Value {
+    fn encode(&self, encoder: &mut MetricEncoder<'_>) -> fmt::Result {
+        match self {
+            Self::Counter(value) => encoder.encode_counter::<NoLabelSet, f64, f64>(value, None),
+            Self::Gauge(value) => encoder.encode_gauge(value),
+            Self::Histogram(histogram) => {
+                // One division, so that a bound prints as 1.024 and not with a rounding error.
+                let seconds = |bound: std::time::Duration| bound.as_micros() as f64 / 1e6;
+                let buckets = histogram.buckets();
+                let buckets = buckets.map(|(bound, count)| (bound.map_or(f64::INFINITY, seconds), count));
+                let buckets: Vec<_> = buckets.collect();
+                let sum = histogram.sum().as_secs_f64();
+                encoder.encode_histogram::<NoLabelSet>(sum, histogram.count(), &buckets, None)
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The `/metrics` page: the replica's own metrics, plus those of gRPC calls, the process and the etcd keyspace.
+#![allow(clippy::cast_precision_loss, reason = "metrics are doubles")]
+
+mod calls;
+mod etcd;
+mod family;
+mod process;
+
+use quorate_replica::{Replica, Status};
+use quorate_types::Histogram;
+
+pub(crate) use calls::MeteredRoutes;
+use family::{Family, Value};
+
+/// The whole page, in the OpenMetrics text format.
+pub(crate) fn text(
+    replica: &Replica,
+    routes: &MeteredRoutes,
+    etcd_version: &str,
+    flushes: Histogram,
+) -> String {
+    let status = replica.status();
+    let mut families = of_replica(replica, &status, flushes);
+    families.extend(of_calls(routes));
+    families.extend(process::families());
+    let (first, last) = (family::text(families), replica.metrics_text());
+    let aliases = family::text(etcd::families([&first, &last], &status, etcd_version, flushes));
+    // The replica's text ends with `# EOF`.
+    [first, aliases, last].concat()
+}
+
+fn of_replica(replica: &Replica, status: &Status, flushes: Histogram) -> Vec<Family> {
+    let help = "Always 1; the label is the version of this replica";
+    let mut families = vec![
+        Family::info("quorate_build_info", help, "version", status.version.clone()),
+        Family::histogram(
+            "quorate_log_flush_seconds",
+            "Time to write a batch to the log and sync it to disk",
+            flushes,
+        ),
+    ];
+    let Ok(image) = replica.stale_image() else {
+        return families;
+    };
+    let voters = status.members.iter().filter(|(_, is_voter)| *is_voter).count() as u64;
+    let learners = status.members.len() as u64 - voters;
+    let gauges = [
+        ("quorate_voters", "Number of voting members", voters),
+        ("quorate_learners", "Number of members that do not vote", learners),
+        ("quorate_kv_keys", "Number of etcd keys", image.kv_key_count()),
+        (
+            "quorate_kv_leases",
+            "Number of etcd leases",
+            image.kv_leases().count(),
+        ),
+        (
+            "quorate_kv_revision",
+            "Current revision of the etcd keys",
+            image.kv_revision().0,
+        ),
+        (
+            "quorate_kv_compacted_revision",
+            "Revision of the last compaction of the etcd keys",
+            image.kv_compacted().0,
+        ),
+    ];
+    families.extend(gauges.map(|(name, help, value)| Family::gauge(name, help, value as f64)));
+    families
+}
+
+/// The names and labels are those of gRPC servers in Go, such as etcd. A method appears with its first call.
+fn of_calls(routes: &MeteredRoutes) -> [Family; 5] {
+    let (mut started, mut handled, mut latency) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut received_bytes, mut sent_bytes) = (0, 0);
+    for method in routes.methods() {
+        let totals = *method.totals();
+        if totals.started == 0 {
+            continue;
+        }
+        let labels = vec![
+            ("grpc_method", method.name.clone()),
+            ("grpc_service", method.service.clone()),
+            ("grpc_type", method.kind.to_owned()),
+        ];
+        // Zeros too: `rate` would miss the first errors of a series that begins with them.
+        for (code, count) in calls::CODES.into_iter().zip(totals.handled) {
+            let labels = [vec![("grpc_code", code.to_owned())], labels.clone()].concat();
+            handled.push((labels, Value::Counter(count as f64)));
+        }
+        if method.kind == "unary" {
+            latency.push((labels.clone(), Value::Histogram(Box::new(totals.latency))));
+        }
+        started.push((labels, Value::Counter(totals.started as f64)));
+        received_bytes += totals.received_bytes;
+        sent_bytes += totals.sent_bytes;
+    }
+    let family = |name, help, samples| Family { name, help, samples };
+    [
+        family(
+            "grpc_server_started",
+            "gRPC and gateway calls started on this replica",
+            started,
+        ),
+        family(
+            "grpc_server_handled",
+            "gRPC and gateway calls completed on this replica",
+            handled,
+        ),
+        family(
+            "grpc_server_handling_seconds",
+            "Duration of unary calls on this replica",
+            latency,
+        ),
+        Family::counter(
+            "etcd_network_client_grpc_received_bytes",
+            "Bytes of gRPC messages received from clients",
+            received_bytes as f64,
+        ),
+        Family::counter(
+            "etcd_network_client_grpc_sent_bytes",
+            "Bytes of gRPC messages sent to clients",
+            sent_bytes as f64,
+        ),
+    ]
+}
