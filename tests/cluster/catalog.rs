@@ -17,7 +17,7 @@ async fn the_catalog_misses_nothing_when_leaders_are_killed() {
             let name = format!("c{round}_{number}");
             create_collection(&client, &name, 1).await;
             let revision = catalog.refresh().await.unwrap();
-            assert!(catalog.standing().revision >= revision);
+            assert!(catalog.status().revision >= revision);
             let known = catalog.collection("", &name).unwrap().expect("it was created");
             let drop = v1::DropCollectionRequest {
                 name: name.clone(),

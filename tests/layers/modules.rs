@@ -8,6 +8,17 @@ use crate::imports::ImportGraph;
 /// may import only those listed before it.
 #[rustfmt::skip]
 const MODULE_ORDER: &[(&str, &[&str])] = &[
+    ("client/src", &[
+        // Connections.
+        "error", "status_text", "credentials", "login", "transport", "topology",
+        // Calls and retries.
+        "call", "write_request", "request_ids", "core", "handle", "pages", "range_batcher",
+        // Services.
+        "root", "stale", "data", "query", "indexes", "workers", "cluster", "snapshots", "ids", "timestamps",
+        "writes", "watch", "catalog", "assignments", "session",
+        // Entry points.
+        "client", "builder", "worker",
+    ]),
     ("planner/src", &[
         // The data of a run.
         "limits", "profile", "backoff", "state", "workers", "replica_split", "context", "selection",

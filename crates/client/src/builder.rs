@@ -1,7 +1,4 @@
-//! How a client is made.
-//!
-//! Promises: what is wrong with the addresses is told at once, before anything is dialled. Left out on purpose:
-//! waiting for the cluster; see [`Client::ready`].
+//! Configures and creates a client. Invalid addresses are reported before any connection is attempted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +14,7 @@ use crate::error::Error;
 use crate::login::Login;
 
 /// How long a call may take when nothing else is said.
-const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Seeds of one client: more than any group has replicas.
 const SEEDS_MAX: usize = 16;
 
@@ -31,12 +28,29 @@ pub struct Builder {
     credentials: Option<Credentials>,
 }
 
+impl Client {
+    /// Creates a client with default settings. `seeds` are `host:port` addresses of replicas.
+    ///
+    /// # Errors
+    /// See [`Builder::connect`].
+    pub fn connect<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Result<Self, Error> {
+        Self::builder(seeds).connect()
+    }
+
+    /// Returns a builder for a client. `seeds` are `host:port` addresses of replicas, and host names are
+    /// resolved on every connection attempt. One reachable seed is enough; the client discovers the other
+    /// replicas from it.
+    pub fn builder<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Builder {
+        Builder::new(seeds.into_iter().map(Into::into).collect())
+    }
+}
+
 impl Builder {
-    pub(crate) fn new(seeds: Vec<String>) -> Self {
+    fn new(seeds: Vec<String>) -> Self {
         Self {
             seeds,
             network: Arc::new(Tcp),
-            deadline: PATIENCE_DEFAULT,
+            deadline: CALL_TIMEOUT_DEFAULT,
             tls: None,
             credentials: None,
         }

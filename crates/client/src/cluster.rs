@@ -7,9 +7,9 @@ use quorate_types::{NodeId, Term};
 use tokio::time::{Instant, sleep};
 use tonic::Response;
 
-use crate::call::{Effect, Plan, Target};
-use crate::client::Client;
+use crate::call::{CallOptions, Effect, Target};
 use crate::error::{Error, Outcome};
+use crate::handle::Handle;
 use crate::topology::Leader;
 
 /// A leader that did not answer to a wish for a transfer is asked again after this time.
@@ -18,12 +18,12 @@ const AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// The `Cluster` service. For topology updates, use [`Client::leader`] and [`Client::members`].
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    client: Client,
+    handle: Handle,
 }
 
 impl Cluster {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle }
     }
 
     /// Returns the status that the replica `node` reports for itself.
@@ -32,13 +32,18 @@ impl Cluster {
     /// [`Error::Unavailable`] if the replica does not respond before the deadline; the message gives the
     /// cause. Use a short deadline ([`Client::with_deadline`]) if the replica may be down.
     pub async fn status(&self, node: NodeId) -> Result<v1::StatusResponse, Error> {
-        let plan = Plan::new(
+        let options = CallOptions::new(
             "/quorate.v1.Cluster/Status",
             Target::Node(node),
             Effect::None,
-            self.client.patience(),
+            self.handle.call_timeout(),
         );
-        let response = self.client.core().call(plan, &v1::StatusRequest {}).await?;
+        let response = self
+            .handle
+            .core()
+            .caller
+            .call(options, &v1::StatusRequest {})
+            .await?;
         Ok(response.into_inner())
     }
 
@@ -52,17 +57,17 @@ impl Cluster {
     /// # Errors
     /// See [`Error`].
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<Leader, Error> {
-        let patience = self.client.patience();
-        let plan = Plan::new(
+        let call_timeout = self.handle.call_timeout();
+        let options = CallOptions::new(
             "/quorate.v1.Cluster/TransferLeadership",
             Target::Leader,
             Effect::Once,
-            patience,
+            call_timeout,
         );
-        let before = self.client.ready().await?;
+        let before = self.handle.ready().await?;
         let before = (before.term, before.node);
         loop {
-            let lost = match self.ask_for_transfer(plan, to).await {
+            let lost = match self.ask_for_transfer(options, to).await {
                 Err(
                     error @ Error::Unavailable {
                         outcome: Outcome::Unknown,
@@ -71,26 +76,26 @@ impl Cluster {
                 ) => error,
                 answered => return answered,
             };
-            let now = self.leader_since(before, to.is_some(), &plan).await;
+            let now = self.leader_since(before, to.is_some(), &options).await;
             match now {
                 Some(leader) if (leader.term, leader.node) > before => return Ok(leader),
-                Some(_) if Instant::now() + AGAIN_AFTER < plan.deadline() => sleep(AGAIN_AFTER).await,
+                Some(_) if Instant::now() + AGAIN_AFTER < options.deadline() => sleep(AGAIN_AFTER).await,
                 _ => return Err(lost),
             }
         }
     }
 
-    async fn ask_for_transfer(&self, plan: Plan, to: Option<NodeId>) -> Result<Leader, Error> {
+    async fn ask_for_transfer(&self, options: CallOptions, to: Option<NodeId>) -> Result<Leader, Error> {
         let request = v1::TransferLeadershipRequest {
             to: to.map_or(0, |node| node.0),
         };
         let response: Response<v1::TransferLeadershipResponse> =
-            self.client.core().call(plan, &request).await?;
+            self.handle.core().caller.call(options, &request).await?;
         let hint = response.into_inner().leader;
         let leader = hint.as_ref().and_then(Leader::from_hint);
         let leader =
             leader.ok_or_else(|| Error::protocol("the leadership transfer response names no leader"))?;
-        self.client.core().topology.hinted(leader.clone());
+        self.handle.core().topology.hinted(leader.clone());
         Ok(leader)
     }
 
@@ -103,22 +108,31 @@ impl Cluster {
         &self,
         change: v1::ChangeMembersRequest,
     ) -> Result<Vec<v1::MemberInfo>, Error> {
-        let plan = Plan::new(
+        let options = CallOptions::new(
             "/quorate.v1.Members/Change",
             Target::Leader,
             Effect::None,
-            self.client.patience(),
+            self.handle.call_timeout(),
         );
-        let response: Response<v1::ChangeMembersResponse> = self.client.core().call(plan, &change).await?;
+        let response: Response<v1::ChangeMembersResponse> =
+            self.handle.core().caller.call(options, &change).await?;
         Ok(response.into_inner().members)
     }
 
     /// Waits until another leads than `before`, or, if `anybody` will do, until somebody leads.
-    async fn leader_since(&self, before: (Term, NodeId), anybody: bool, plan: &Plan) -> Option<Leader> {
-        let mut leaders = self.client.leader();
+    async fn leader_since(
+        &self,
+        before: (Term, NodeId),
+        anybody: bool,
+        options: &CallOptions,
+    ) -> Option<Leader> {
+        let mut leaders = self.handle.leader();
         let is_it = |leader: &Leader| anybody || (leader.term, leader.node) > before;
         let leads = leaders.wait_for(|leader| leader.as_ref().is_some_and(is_it));
-        let leader = tokio::time::timeout_at(plan.deadline(), leads).await.ok()?.ok()?;
+        let leader = tokio::time::timeout_at(options.deadline(), leads)
+            .await
+            .ok()?
+            .ok()?;
         leader.clone()
     }
 }

@@ -1,60 +1,40 @@
-//! What the handles of one client share, and the tasks that serve it.
-//!
-//! Promises: a task that is spawned here ends when the client is closed, and [`Core::close`] joins it. Left out on
-//! purpose: what the tasks do.
+//! The state that all handles of one client share, and its background tasks.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_host::Network;
 use quorate_tls::ClientTls;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::catalog::Following;
-use crate::counter::Counter;
+use crate::call::Caller;
 use crate::login::Login;
-use crate::once::Once;
+use crate::request_ids::RequestIds;
 use crate::topology::{Topology, closed, keep_links};
 
-/// See the module.
+/// The connections, request ids and background tasks of one client.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) topology: Arc<Topology>,
     pub(crate) began: Instant,
-    pub(crate) once: Once,
-    /// Timestamps, once somebody has taken one.
-    pub(crate) timestamps: OnceLock<Counter>,
-    /// Ids, once somebody has taken some.
-    pub(crate) ids: OnceLock<Counter>,
-    /// The catalog, once somebody has wanted it.
-    pub(crate) catalog: OnceLock<Arc<Following>>,
+    pub(crate) caller: Caller,
+    pub(crate) request_ids: RequestIds,
     /// `None` once the client was closed.
     tasks: Mutex<Option<JoinSet<()>>>,
-}
-
-/// What user-visible handles hold. The last one to go closes the client; tasks hold the [`Core`] only.
-#[derive(Debug)]
-pub(crate) struct Handle {
-    pub(crate) core: Arc<Core>,
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.core.topology.close();
-    }
 }
 
 impl Core {
     /// Starts looking for the cluster. Must be called in a tokio runtime.
     pub(crate) fn start(seeds: Vec<String>, network: Arc<dyn Network>, login: Option<Login>) -> Arc<Self> {
         let topology = Arc::new(Topology::new(seeds, login));
+        let caller = Caller {
+            topology: Arc::clone(&topology),
+        };
         let core = Arc::new(Self {
             topology: Arc::clone(&topology),
             began: Instant::now(),
-            once: Once::new(),
-            timestamps: OnceLock::new(),
-            ids: OnceLock::new(),
-            catalog: OnceLock::new(),
+            request_ids: RequestIds::new(caller.clone()),
+            caller,
             tasks: Mutex::new(Some(JoinSet::new())),
         });
         core.spawn(keep_links(Arc::clone(&topology), network));

@@ -1,4 +1,4 @@
-//! A user's name and password, and where they come from.
+//! A user's name and password, and how they are loaded.
 
 use std::env::{self, VarError};
 use std::fmt;

@@ -1,20 +1,17 @@
-//! Segments, and the channels that their rows come through. Linearizable.
-//!
-//! Promises: those of [`Root`](crate::Root): a write is executed at most once, a read shows every write that was answered
-//! before it was asked. Left out on purpose: what the calls mean; that stands with the messages of `quorate.v1`.
+//! The `Data` service: segments and channels.
 
 use futures_util::Stream;
 use quorate_api::v1;
 
-use crate::client::Client;
 use crate::error::Error;
+use crate::handle::Handle;
 use crate::pages::rows;
 
 /// The `Data` service: segments and channels. It identifies collections by id. Reads are linearizable, and
 /// each write is applied at most once.
 #[derive(Debug, Clone)]
 pub struct Data {
-    client: Client,
+    handle: Handle,
 }
 
 macro_rules! writes {
@@ -26,7 +23,7 @@ macro_rules! writes {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.write(request).await
+                    self.handle.write(request).await
                 }
             )*
         }
@@ -42,7 +39,7 @@ macro_rules! reads {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.read(concat!("/quorate.v1.Data/", $name), request).await
+                    self.handle.read(concat!("/quorate.v1.Data/", $name), request).await
                 }
             )*
         }
@@ -83,8 +80,8 @@ reads! {
 }
 
 impl Data {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle }
     }
 
     /// Streams all segments that match `request`, whose `page` is ignored. Each page is linearizable; the

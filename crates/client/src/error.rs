@@ -1,8 +1,4 @@
-//! Why a call gave no answer of the kind that was asked for.
-//!
-//! Promises: a [`Error::Refused`] is the cluster's decision, an [`Error::Unavailable`] says whether the request may
-//! have been executed, and every message says what to do or what was tried. Left out on purpose: anything that a
-//! retry before the deadline would have cured; that never reaches a caller.
+//! The errors of calls. An error that a retry fixes before the deadline never reaches the caller.
 
 use std::fmt;
 

@@ -1,35 +1,32 @@
-//! Ids that the cluster never gives twice.
-//!
-//! Promises: [`Ids::take`] is for everybody. Callers of one client share requests ([`crate::counter`]), which the leader answers out of its
-//! memory; what got no answer is asked for again, and ids that were on their way are lost. [`Ids::allocate`] is a write, for who
-//! wants none to be lost. Left out on purpose: order. A later id may be smaller.
+//! The `Ids` service: unique ids. Ids in a lost response are skipped, never reused.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_api::v1;
 use quorate_types::limits::IDS_PER_REQUEST_MAX;
 
-use crate::call::{Effect, Plan, Target};
-use crate::client::Client;
+use crate::call::{CallOptions, Effect, Target};
 use crate::core::Core;
-use crate::counter::{Counter, Giver};
 use crate::error::Error;
-use crate::numbered::Unary;
+use crate::handle::Handle;
+use crate::range_batcher::{RangeBatcher, RangeSource};
+use crate::write_request::Unary;
 
 /// How long a request that callers share is tried. Each of them waits for as long as it likes.
-const SHARED_PATIENCE: Duration = Duration::from_secs(3_600);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The `Ids` service: allocates unique ids. Ids are not ordered; a later id may be smaller.
 #[derive(Debug, Clone)]
 pub struct Ids {
-    client: Client,
+    handle: Handle,
+    batcher: Arc<OnceLock<RangeBatcher>>,
 }
 
 impl Ids {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle, batcher: Arc<OnceLock<RangeBatcher>>) -> Self {
+        Self { handle, batcher }
     }
 
     /// Allocates `count` (1 to 1,000,000) consecutive ids through the log, so that retries do not waste ids.
@@ -40,7 +37,7 @@ impl Ids {
     /// that were allocated are skipped and never reused.
     pub async fn allocate(&self, count: u64) -> Result<Range<u64>, Error> {
         let request = v1::AllocIdRequest { request: None, count };
-        given(&self.client.write(request).await?, count)
+        given(&self.handle.write(request).await?, count)
     }
 
     /// Allocates `count` (1 to 1,000,000) consecutive ids from the leader's memory. Concurrent calls are
@@ -54,11 +51,11 @@ impl Ids {
             let range = format!("must be from 1 to {IDS_PER_REQUEST_MAX}, but is {count}");
             return Err(Error::invalid("count", range));
         }
-        let core = self.client.core();
-        let counter = core
-            .ids
-            .get_or_init(|| Counter::start(core, || Asking(Arc::clone(core))));
-        counter.take("AllocID", count, &self.client).await
+        let core = self.handle.core();
+        let batcher = self
+            .batcher
+            .get_or_init(|| RangeBatcher::start(core, || IdSource(Arc::clone(core))));
+        batcher.take("AllocID", count, &self.handle).await
     }
 }
 
@@ -72,21 +69,21 @@ fn given(answer: &v1::AllocIdResponse, count: u64) -> Result<Range<u64>, Error> 
     }
 }
 
-/// Asks whoever leads, without a number: other ids do as well.
-struct Asking(Arc<Core>);
+/// Allocates ids from the leader. It sends no request id, because any unused ids will do.
+struct IdSource(Arc<Core>);
 
-impl Giver for Asking {
+impl RangeSource for IdSource {
     const MAX: u64 = IDS_PER_REQUEST_MAX;
 
     async fn get(&mut self, count: u64) -> Result<u64, Error> {
-        let plan = Plan::new(
+        let options = CallOptions::new(
             v1::AllocIdRequest::PATH,
             Target::Leader,
             Effect::None,
-            SHARED_PATIENCE,
+            BATCH_TIMEOUT,
         );
         let request = v1::AllocIdRequest { request: None, count };
-        let call = self.0.call(plan, &request);
+        let call = self.0.caller.call(options, &request);
         Ok(given(call.await?.get_ref(), count)?.start)
     }
 }

@@ -1,18 +1,16 @@
-//! Indexes of collections. Linearizable.
-//!
-//! Promises: as for [`Root`](crate::Root). Left out on purpose: waiting for a build; who waits asks for its progress.
+//! The `Index` service: the indexes of collections.
 
 use futures_util::Stream;
 use quorate_api::v1;
 
-use crate::client::Client;
 use crate::error::Error;
+use crate::handle::Handle;
 use crate::pages::rows;
 
 /// The `Index` service. An empty database name means "default".
 #[derive(Debug, Clone)]
 pub struct Indexes {
-    client: Client,
+    handle: Handle,
 }
 
 macro_rules! writes {
@@ -24,7 +22,7 @@ macro_rules! writes {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.write(request).await
+                    self.handle.write(request).await
                 }
             )*
         }
@@ -40,7 +38,7 @@ macro_rules! reads {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.read(concat!("/quorate.v1.Index/", $name), request).await
+                    self.handle.read(concat!("/quorate.v1.Index/", $name), request).await
                 }
             )*
         }
@@ -70,8 +68,8 @@ reads! {
 }
 
 impl Indexes {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle }
     }
 
     /// Streams all indexes of a collection. Each page is linearizable; the listing as a whole is not.

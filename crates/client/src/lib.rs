@@ -29,33 +29,36 @@
 //! The client uses tokio's clock, a [`quorate_host::Network`] and [`quorate_host::entropy`], so the same code
 //! runs in the deterministic simulation.
 
+mod assignments;
 mod builder;
 mod call;
 mod catalog;
 mod client;
 mod cluster;
 mod core;
-mod counter;
 mod credentials;
 mod data;
 mod error;
+mod handle;
 mod ids;
 mod indexes;
 mod login;
-mod numbered;
-mod once;
 mod pages;
 mod query;
+mod range_batcher;
+mod request_ids;
 mod root;
 mod session;
 mod snapshots;
 mod stale;
+mod status_text;
 mod timestamps;
 mod topology;
+mod transport;
 mod watch;
-mod wire;
 mod worker;
 mod workers;
+mod write_request;
 mod writes;
 
 /// The examples for people compile.
@@ -68,8 +71,9 @@ pub use quorate_types::Timestamp;
 
 pub use quorate_tls::ClientFiles as TlsFiles;
 
+pub use assignments::{Place, Shard, ShardView, ViewedSegment};
 pub use builder::Builder;
-pub use catalog::{Catalog, CatalogCollection, CatalogStanding};
+pub use catalog::{Catalog, CatalogCollection, CatalogStatus};
 pub use client::Client;
 pub use cluster::Cluster;
 pub use credentials::Credentials;
@@ -77,17 +81,27 @@ pub use data::Data;
 pub use error::{Error, Outcome};
 pub use ids::Ids;
 pub use indexes::Indexes;
-pub use numbered::Numbered;
 pub use query::Query;
 pub use root::Root;
 pub use session::{OpenSession, Session, SessionState, Sessions};
-pub use snapshots::{Saving, Snapshots};
+pub use snapshots::{SnapshotDownload, Snapshots};
 pub use stale::{Stale, StaleRoot};
 pub use timestamps::Timestamps;
 pub use topology::Leader;
 pub use watch::{OnCompaction, Watch, WatchItem};
-pub use worker::{
-    Fence, HandlerError, Place, Shard, ShardView, Taken, ViewedSegment, Worker, WorkerBuilder, WorkerState,
-};
+pub use worker::{Fence, HandlerError, Taken, Worker, WorkerBuilder, WorkerState};
 pub use workers::Workers;
-pub use writes::{Answer, Writes};
+pub use write_request::Numbered;
+pub use writes::{PendingWrite, Writes};
+
+/// The former name of [`CatalogStatus`].
+#[deprecated(note = "renamed to `CatalogStatus`")]
+pub type CatalogStanding = CatalogStatus;
+
+/// The former name of [`SnapshotDownload`].
+#[deprecated(note = "renamed to `SnapshotDownload`")]
+pub type Saving = SnapshotDownload;
+
+/// The former name of [`PendingWrite`].
+#[deprecated(note = "renamed to `PendingWrite`")]
+pub type Answer<A> = PendingWrite<A>;

@@ -1,8 +1,6 @@
-//! Listings as streams: page after page, without the caller seeing pages.
+//! Turns a paginated listing into a stream of rows.
 //!
-//! Promises: each row once, in the listing's order; at most one page is held. Rows that change while the listing is
-//! under way may or may not appear as they were: a page is consistent, a listing is not. Left out on purpose:
-//! fetching ahead.
+//! The stream holds one page at a time. Each page is consistent, but rows may change between pages.
 
 use std::collections::VecDeque;
 

@@ -1,20 +1,17 @@
-//! What is loaded for queries, and where: collections, partitions, replicas, shard leaders, resource groups. Linearizable.
-//!
-//! Promises: a write is executed at most once (see [`Error::Unavailable`] for what remains open); a read shows every write that was
-//! answered before it was asked. Left out on purpose: waiting until something is loaded; who needs it asks again.
+//! The `Query` service: loaded collections, replicas, shard leaders and resource groups.
 
 use futures_util::Stream;
 use quorate_api::v1;
 
-use crate::client::Client;
 use crate::error::Error;
+use crate::handle::Handle;
 use crate::pages::rows;
 
 /// The `Query` service: loaded collections, their replicas, and resource groups. An empty database name means
 /// "default", and an empty resource group name means the default group.
 #[derive(Debug, Clone)]
 pub struct Query {
-    client: Client,
+    handle: Handle,
 }
 
 macro_rules! writes {
@@ -26,7 +23,7 @@ macro_rules! writes {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.write(request).await
+                    self.handle.write(request).await
                 }
             )*
         }
@@ -42,7 +39,7 @@ macro_rules! reads {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.read(concat!("/quorate.v1.Query/", $name), request).await
+                    self.handle.read(concat!("/quorate.v1.Query/", $name), request).await
                 }
             )*
         }
@@ -131,7 +128,7 @@ listings! {
 }
 
 impl Query {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle }
     }
 }

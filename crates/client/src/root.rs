@@ -1,21 +1,17 @@
-//! The catalog: databases, collections, partitions, aliases. Linearizable.
-//!
-//! Promises: a write is executed at most once (see [`Error::Unavailable`] for what remains open); a read shows every
-//! write that was answered before it was asked. Left out on purpose: what the calls mean; that stands with the
-//! messages of `quorate.v1`, which are the arguments. Request ids are filled in.
+//! The `Root` service: databases, collections, partitions and aliases.
 
 use futures_util::Stream;
 use quorate_api::v1;
 
-use crate::client::Client;
 use crate::error::Error;
+use crate::handle::Handle;
 use crate::pages::rows;
 
 /// The `Root` service: databases, collections, partitions and aliases. An empty database name means
 /// "default". Reads are linearizable, and each write is applied at most once.
 #[derive(Debug, Clone)]
 pub struct Root {
-    client: Client,
+    handle: Handle,
 }
 
 macro_rules! writes {
@@ -27,7 +23,7 @@ macro_rules! writes {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.write(request).await
+                    self.handle.write(request).await
                 }
             )*
         }
@@ -43,7 +39,7 @@ macro_rules! reads {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.read(concat!("/quorate.v1.Root/", $name), request).await
+                    self.handle.read(concat!("/quorate.v1.Root/", $name), request).await
                 }
             )*
         }
@@ -106,8 +102,8 @@ reads! {
 }
 
 impl Root {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle }
     }
 
     /// Streams all databases. Each page is linearizable; the listing as a whole is not.

@@ -1,8 +1,7 @@
-//! Backups: the leader's state as the bytes of one file.
+//! Downloads a backup from the leader.
 //!
-//! Promises: the first chunk comes from a replica that led when it was asked; a stream that breaks is an error, never an
-//! end. Left out on purpose: going on elsewhere, because another replica's file of the same state has other bytes, and
-//! checking the file, which its reader does.
+//! A broken stream is an error. The download cannot resume on another replica, whose file for the same state
+//! has different bytes. The file's reader verifies it.
 
 use futures_util::FutureExt;
 use quorate_api::v1;
@@ -10,28 +9,29 @@ use quorate_api::v1::save_snapshot_response::Part;
 use tokio::time::timeout;
 use tonic::{Response, Streaming};
 
-use crate::call::{Effect, Plan, Target, words};
-use crate::client::Client;
+use crate::call::{CallOptions, Effect, Target};
 use crate::error::{Error, Outcome};
+use crate::handle::Handle;
+use crate::status_text::describe_status;
 
 /// The `Snapshots` service.
 #[derive(Debug, Clone)]
 pub struct Snapshots {
-    client: Client,
+    handle: Handle,
 }
 
 /// A backup that is being downloaded.
 #[derive(Debug)]
-pub struct Saving {
+pub struct SnapshotDownload {
     /// Held, so that the connection lives on.
-    client: Client,
+    handle: Handle,
     summary: v1::SnapshotSummary,
     stream: Streaming<v1::SaveSnapshotResponse>,
 }
 
 impl Snapshots {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle }
     }
 
     /// Starts a backup of the current state. The client's deadline applies to the start and then to each
@@ -39,25 +39,25 @@ impl Snapshots {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn save(&self) -> Result<Saving, Error> {
-        let plan = Plan::new(
+    pub async fn save(&self) -> Result<SnapshotDownload, Error> {
+        let options = CallOptions::new(
             "/quorate.v1.Snapshots/Save",
             Target::Leader,
             Effect::None,
-            self.client.patience(),
+            self.handle.call_timeout(),
         );
-        let answer = self.client.core().call_with(plan, |wire| {
-            let request = plan.request(v1::SaveSnapshotRequest {});
+        let answer = self.handle.core().caller.call_with(options, |transport| {
+            let request = options.request(v1::SaveSnapshotRequest {});
             async move {
-                v1::snapshots_client::SnapshotsClient::new(wire)
+                v1::snapshots_client::SnapshotsClient::new(transport)
                     .save(request)
                     .await
             }
             .boxed()
         });
         let answer: Response<Streaming<v1::SaveSnapshotResponse>> = answer.await?;
-        let mut saving = Saving {
-            client: self.client.clone(),
+        let mut saving = SnapshotDownload {
+            handle: self.handle.clone(),
             summary: v1::SnapshotSummary::default(),
             stream: answer.into_inner(),
         };
@@ -69,7 +69,7 @@ impl Snapshots {
     }
 }
 
-impl Saving {
+impl SnapshotDownload {
     /// Returns a summary of the backup's contents.
     #[must_use]
     pub fn summary(&self) -> &v1::SnapshotSummary {
@@ -94,8 +94,8 @@ impl Saving {
             outcome: Outcome::NotExecuted,
             why: format!("the backup was interrupted: {why}"),
         };
-        let patience = self.client.patience();
-        match timeout(patience, self.stream.message()).await {
+        let call_timeout = self.handle.call_timeout();
+        match timeout(call_timeout, self.stream.message()).await {
             Ok(Ok(Some(message))) => match message.part {
                 Some(part) => Ok(Some(part)),
                 None => Err(Error::protocol(
@@ -103,8 +103,8 @@ impl Saving {
                 )),
             },
             Ok(Ok(None)) => Ok(None),
-            Ok(Err(status)) => Err(broken(words(&status))),
-            Err(_) => Err(broken(format!("received no data for {patience:?}"))),
+            Ok(Err(status)) => Err(broken(describe_status(&status))),
+            Err(_) => Err(broken(format!("received no data for {call_timeout:?}"))),
         }
     }
 }

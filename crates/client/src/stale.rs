@@ -1,8 +1,4 @@
-//! The catalog as some replica knows it: fast, from anywhere, perhaps not the latest.
-//!
-//! Promises: the answer is a state that the cluster once had, and says which ([`v1::ReadPosition`]). Two answers in a
-//! row may come from different replicas, the second from an older state. Left out on purpose: any choice of a fresh
-//! one; who needs the latest asks [`crate::Root`].
+//! The `StaleRoot` service: catalog reads from any replica.
 
 use std::time::Duration;
 
@@ -10,16 +6,16 @@ use quorate_api::v1;
 use quorate_types::NodeId;
 use tonic::Response;
 
-use crate::call::{Effect, Plan, Target};
-use crate::client::Client;
+use crate::call::{CallOptions, Effect, Target};
 use crate::error::Error;
+use crate::handle::Handle;
 
 /// The `StaleRoot` service: catalog reads from any replica. A response reflects a state that the cluster once
 /// had, identified by its [`v1::ReadPosition`]. Consecutive reads may go to different replicas, so a later
 /// read may see an older state. Use [`crate::Root`] for the latest state.
 #[derive(Debug, Clone)]
 pub struct StaleRoot {
-    client: Client,
+    handle: Handle,
     target: Target,
 }
 
@@ -77,16 +73,16 @@ reads! {
 }
 
 impl StaleRoot {
-    pub(crate) fn new(client: Client) -> Self {
+    pub(crate) fn new(handle: Handle) -> Self {
         let target = Target::Any;
-        Self { client, target }
+        Self { handle, target }
     }
 
     /// Returns a handle that reads from this replica only.
     #[must_use]
     pub fn at(&self, node: NodeId) -> Self {
         Self {
-            client: self.client.clone(),
+            handle: self.handle.clone(),
             target: Target::Node(node),
         }
     }
@@ -96,8 +92,8 @@ impl StaleRoot {
         Q: prost::Message,
         A: prost::Message + Default + 'static,
     {
-        let plan = Plan::new(path, self.target, Effect::None, self.client.patience());
-        let answer: Response<A> = self.client.core().call(plan, &message).await?;
+        let options = CallOptions::new(path, self.target, Effect::None, self.handle.call_timeout());
+        let answer: Response<A> = self.handle.core().caller.call(options, &message).await?;
         let contact = answer.metadata().get("quorate-leader-contact-ms");
         let leader_contact_ms = contact.and_then(|ms| ms.to_str().ok()?.parse().ok());
         Ok(Stale {

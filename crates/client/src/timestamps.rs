@@ -1,11 +1,7 @@
-//! Timestamps that rise over the whole cluster.
-//!
-//! Promises: a timestamp is larger than all that anybody had when it was asked for, over all clients and changes of leader. All
-//! callers of one client share two streams with one request under way on each ([`crate::counter`]); what has no answer when the leader
-//! changes is asked for again at the new one.
+//! The `Timestamps` service. All callers of a client share two streams, through [`crate::range_batcher`].
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use quorate_api::v1;
 use quorate_types::Timestamp;
@@ -14,24 +10,25 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::call::{Flown, Router, Target, Verdict};
-use crate::client::Client;
+use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
-use crate::counter::{Counter, Giver};
 use crate::error::{Error, Outcome};
+use crate::handle::Handle;
+use crate::range_batcher::{RangeBatcher, RangeSource};
 use crate::topology::Route;
-use crate::wire::Wire;
+use crate::transport::Transport;
 
 /// The `Timestamps` service. A timestamp is larger than every timestamp that any client had received before
 /// it was requested, even across leader changes. Concurrent calls are batched into shared requests.
 #[derive(Debug, Clone)]
 pub struct Timestamps {
-    client: Client,
+    handle: Handle,
+    batcher: Arc<OnceLock<RangeBatcher>>,
 }
 
 impl Timestamps {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle, batcher: Arc<OnceLock<RangeBatcher>>) -> Self {
+        Self { handle, batcher }
     }
 
     /// Allocates one timestamp.
@@ -53,16 +50,16 @@ impl Timestamps {
             let range = format!("must be from 1 to {TIMESTAMPS_PER_REQUEST_MAX}, but is {count}");
             return Err(Error::invalid("count", range));
         }
-        let core = self.client.core();
-        let counter = core
-            .timestamps
-            .get_or_init(|| Counter::start(core, || Asking::new(core)));
-        counter.take("AllocTimestamp", count.into(), &self.client).await
+        let core = self.handle.core();
+        let batcher = self
+            .batcher
+            .get_or_init(|| RangeBatcher::start(core, || TimestampSource::new(core)));
+        batcher.take("AllocTimestamp", count.into(), &self.handle).await
     }
 }
 
-/// One of the streams to whoever leads.
-struct Asking {
+/// One timestamp stream to the leader.
+struct TimestampSource {
     core: Arc<Core>,
     router: Router,
     stream: Option<Stream>,
@@ -77,7 +74,7 @@ struct Stream {
     answers: Streaming<v1::AllocTimestampResponse>,
 }
 
-impl Asking {
+impl TimestampSource {
     fn new(core: &Arc<Core>) -> Self {
         Self {
             core: Arc::clone(core),
@@ -92,7 +89,7 @@ impl Asking {
         if first < self.floor {
             return Err(Error::protocol(format!(
                 "the cluster returned timestamp {first} after {}: was it restored from a backup? Restart \
-                 this client to continue",
+                 this handle to continue",
                 self.floor - 1
             )));
         }
@@ -102,13 +99,13 @@ impl Asking {
 
     /// Decides what to do after the replica at `route` gave none.
     async fn failed(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
-        match Verdict::of(status) {
-            Verdict::Redirected(hint) => self.router.redirected(route, hint, &self.core.topology),
-            Verdict::Overloaded { retry_after } => self.router.rest(route, retry_after).await,
-            Verdict::Lost => self.router.failed(route),
-            Verdict::Foreign(_) if !route.leads => self.router.failed(route),
-            Verdict::Final(error) | Verdict::Foreign(error) => return Err(error),
-            Verdict::ClientUnknown | Verdict::RequestForgotten => {
+        match Failure::of(status) {
+            Failure::Redirected(hint) => self.router.redirected(route, hint, &self.core.topology),
+            Failure::Overloaded { retry_after } => self.router.rest(route, retry_after).await,
+            Failure::Lost => self.router.failed(route),
+            Failure::Foreign(_) if !route.leads => self.router.failed(route),
+            Failure::Final(error) | Failure::Foreign(error) => return Err(error),
+            Failure::ClientUnknown | Failure::RequestForgotten => {
                 return Err(Error::protocol(
                     "AllocTimestamp has no request id, but the cluster rejected its request id as unknown",
                 ));
@@ -118,7 +115,7 @@ impl Asking {
     }
 }
 
-impl Giver for Asking {
+impl RangeSource for TimestampSource {
     const MAX: u64 = TIMESTAMPS_PER_REQUEST_MAX as u64;
 
     async fn get(&mut self, count: u64) -> Result<u64, Error> {
@@ -127,18 +124,18 @@ impl Giver for Asking {
                 return Err(Error::closed(Outcome::NotExecuted));
             };
             let asked = self.core.topology.awaiting(ask(&mut self.stream, &route, count));
-            match self.router.fly(&route, asked).await {
-                Flown::Landed(Ok(first)) => {
+            match self.router.run_attempt(&route, asked).await {
+                AttemptResult::Completed(Ok(first)) => {
                     self.router.forgive();
                     return self.taken(first, count);
                 }
-                Flown::Landed(Err(status)) => {
+                AttemptResult::Completed(Err(status)) => {
                     self.stream = None;
                     self.failed(&route, &status).await?;
                 }
                 // Its answer may still come, to a question that is not asked any more.
-                Flown::Overtaken => self.stream = None,
-                Flown::Closed => return Err(Error::closed(Outcome::NotExecuted)),
+                AttemptResult::Superseded => self.stream = None,
+                AttemptResult::Closed => return Err(Error::closed(Outcome::NotExecuted)),
             }
         }
     }
@@ -159,7 +156,8 @@ async fn ask(stream: &mut Option<Stream>, route: &Route, count: u64) -> Result<u
         stream => {
             let (requests, outgoing) = mpsc::channel(1);
             requests.try_send(request).map_err(|_| ended())?;
-            let mut client = v1::timestamps_client::TimestampsClient::<Wire>::new(route.wire.clone());
+            let mut client =
+                v1::timestamps_client::TimestampsClient::<Transport>::new(route.transport.clone());
             let answers = client
                 .alloc_timestamp_stream(ReceiverStream::new(outgoing))
                 .await?

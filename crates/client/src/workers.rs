@@ -1,20 +1,18 @@
-//! Who holds which work, why, and how an operator changes it.
-//!
-//! Promises: reads are linearizable; each change says how things are to be, so it is repeated until the deadline and doing it twice
-//! changes nothing. Left out on purpose: what workers themselves do; that is their sessions' business.
+//! The `Workers` service: inspects and changes assignments. Its changes are idempotent, so they are retried
+//! like reads.
 
 use futures_util::Stream;
 use quorate_api::v1;
 
-use crate::client::Client;
 use crate::error::Error;
+use crate::handle::Handle;
 use crate::pages::rows;
 
 /// The `Workers` service: inspects and controls assignments. Reads are linearizable. Changes are idempotent,
 /// so the client retries them until the deadline.
 #[derive(Debug, Clone)]
 pub struct Workers {
-    client: Client,
+    handle: Handle,
 }
 
 macro_rules! calls {
@@ -26,7 +24,7 @@ macro_rules! calls {
                 /// # Errors
                 /// See [`Error`].
                 pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.client.read(concat!("/quorate.v1.Workers/", $name), request).await
+                    self.handle.read(concat!("/quorate.v1.Workers/", $name), request).await
                 }
             )*
         }
@@ -49,8 +47,8 @@ calls! {
 }
 
 impl Workers {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle }
     }
 
     /// Streams all workers that accept assignments. Each page is linearizable; the listing as a whole is not.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::backup::{BackupContents, inspect};
-use quorate_client::{Client, Saving, v1};
+use quorate_client::{Client, SnapshotDownload, v1};
 use tokio::time::Instant;
 
 use super::view::{View, bytes};
@@ -69,7 +69,7 @@ async fn stream(client: &Client) -> Result<(), Failure> {
 
 /// Writes the backup to `output`, and returns its size.
 async fn receive(
-    saving: &mut Saving,
+    saving: &mut SnapshotDownload,
     output: &mut impl Write,
     failed: impl Fn(io::Error) -> Failure,
 ) -> Result<u64, Failure> {

@@ -1,17 +1,16 @@
-//! A call: attempts at one replica after another until there is an answer or the deadline is over.
+//! The retry loop of a call: it tries replicas until one responds or the deadline expires.
 //!
-//! Promises: what a retry can cure does not reach the caller before the deadline. Redirects are followed at once;
-//! requests on a broken connection fail at once and leave again as soon as a new leader is known; overload is waited
-//! out. At most one attempt of a call is in flight: an attempt that another leader overtakes is cancelled before the
-//! next one leaves. Each caller drives its own attempts, so that resends do not queue behind one another.
-//!
-//! Left out on purpose: numbering of writes; see [`crate::once`].
+//! Redirects are followed at once. A request on a broken connection is sent again as soon as a new leader is
+//! known, and an overloaded replica is retried after a delay. A call has at most one attempt in flight. Each
+//! caller drives its own attempts, so retries do not queue behind one another. [`crate::request_ids`] makes it
+//! safe to retry writes.
 
+mod attempts;
+mod failure;
 mod router;
-mod trail;
-mod verdict;
 
 use std::any::Any;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -24,14 +23,14 @@ use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Response, Status};
 
-pub(crate) use router::{Flown, Router, Target};
-pub(crate) use trail::Trail;
-pub(crate) use verdict::{Verdict, words};
+pub(crate) use attempts::AttemptLog;
+pub(crate) use failure::Failure;
+pub(crate) use router::{AttemptResult, Router, Target};
 
-use crate::core::Core;
 use crate::error::Error;
-use crate::topology::Route;
-use crate::wire::{ANSWER_BYTES_MAX, Wire};
+use crate::status_text::describe_status;
+use crate::topology::{Route, Topology};
+use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 
 /// How much longer than the caller a replica is told to care. Both clocks would otherwise ring at once, and the
 /// transport's would take the attempt's place in the error.
@@ -56,10 +55,15 @@ pub(crate) fn downcast<A: 'static>(response: Decoded) -> A {
 }
 
 /// Sends an encoded request to the plan's method.
-pub(crate) fn unary(wire: Wire, plan: &Plan, message: Bytes, decode: Decode) -> Attempt<Decoded> {
-    let (request, path) = (plan.request(message), PathAndQuery::from_static(plan.path));
+pub(crate) fn unary(
+    transport: Transport,
+    options: &CallOptions,
+    message: Bytes,
+    decode: Decode,
+) -> Attempt<Decoded> {
+    let (request, path) = (options.request(message), PathAndQuery::from_static(options.path));
     Box::pin(async move {
-        let mut grpc = Grpc::new(wire).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let mut grpc = Grpc::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let not_ready = |error| Status::unknown(format!("the connection is not ready: {error}"));
         grpc.ready().await.map_err(not_ready)?;
         grpc.unary(request, path, BytesCodec(decode)).await
@@ -77,9 +81,9 @@ pub(crate) enum Effect {
     Once,
 }
 
-/// A call without its arguments.
+/// The method, target and timeout of a call.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Plan {
+pub(crate) struct CallOptions {
     /// The gRPC method: `/package.Service/Method`.
     path: &'static str,
     /// The method's name, for messages.
@@ -88,7 +92,7 @@ pub(crate) struct Plan {
     pub(crate) effect: Effect,
     pub(crate) begun: Instant,
     /// How long the caller waits.
-    pub(crate) patience: Duration,
+    pub(crate) call_timeout: Duration,
 }
 
 /// Why a call ends without an answer.
@@ -101,27 +105,27 @@ pub(crate) enum Stop {
     },
 }
 
-impl Plan {
-    pub(crate) fn new(path: &'static str, target: Target, effect: Effect, patience: Duration) -> Self {
+impl CallOptions {
+    pub(crate) fn new(path: &'static str, target: Target, effect: Effect, call_timeout: Duration) -> Self {
         Self {
             path,
             name: path.rsplit('/').next().unwrap_or(path),
             target,
             effect,
             begun: Instant::now(),
-            patience,
+            call_timeout,
         }
     }
 
     pub(crate) fn deadline(&self) -> Instant {
-        self.begun + self.patience
+        self.begun + self.call_timeout
     }
 
-    pub(crate) fn trail(&self) -> Trail {
-        Trail::new(self.effect != Effect::None)
+    pub(crate) fn attempt_log(&self) -> AttemptLog {
+        AttemptLog::new(self.effect != Effect::None)
     }
 
-    /// Wraps a message with what is left of the caller's patience, so that a replica need not work for nobody.
+    /// Wraps a message with the remaining timeout, so that the replica stops when the caller does.
     pub(crate) fn request<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         let left = self.deadline().saturating_duration_since(Instant::now());
@@ -142,130 +146,145 @@ pub(crate) fn check_size(message: &impl prost::Message) -> Result<(), Error> {
     Ok(())
 }
 
-impl Core {
+/// Runs calls against the replicas of a topology.
+#[derive(Debug, Clone)]
+pub(crate) struct Caller {
+    pub(crate) topology: Arc<Topology>,
+}
+
+impl Caller {
     /// Makes a unary call that needs no request id.
-    pub(crate) async fn call<A>(&self, plan: Plan, message: &impl Message) -> Result<Response<A>, Error>
+    pub(crate) async fn call<A>(
+        &self,
+        options: CallOptions,
+        message: &impl Message,
+    ) -> Result<Response<A>, Error>
     where
         A: Message + Default + 'static,
     {
         check_size(message)?;
-        let response = self.call_encoded(plan, message.encode_to_vec().into(), decode::<A>);
+        let response = self.call_encoded(options, message.encode_to_vec().into(), decode::<A>);
         Ok(response.await?.map(downcast))
     }
 
     fn call_encoded(
         &self,
-        plan: Plan,
+        options: CallOptions,
         message: Bytes,
         decode: Decode,
     ) -> BoxFuture<'_, Result<Response<Decoded>, Error>> {
-        Box::pin(self.call_with(plan, move |wire| unary(wire, &plan, message.clone(), decode)))
+        Box::pin(self.call_with(options, move |transport| {
+            unary(transport, &options, message.clone(), decode)
+        }))
     }
 
     /// Makes a call that needs no request id, by attempts of any kind.
     pub(crate) async fn call_with<A>(
         &self,
-        plan: Plan,
-        attempt: impl FnMut(Wire) -> Attempt<A>,
+        options: CallOptions,
+        attempt: impl FnMut(Transport) -> Attempt<A>,
     ) -> Result<Response<A>, Error> {
-        let mut trail = plan.trail();
-        let driven = self.drive(&plan, &mut trail, attempt);
-        match timeout_at(plan.deadline(), driven).await {
+        let mut attempt_log = options.attempt_log();
+        let driven = self.drive(&options, &mut attempt_log, attempt);
+        match timeout_at(options.deadline(), driven).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(Stop::Error(error))) => Err(error),
             Ok(Err(Stop::Unnumbered { .. })) => Err(Error::protocol(format!(
                 "{} has no request id, but the cluster rejected its request id as unknown",
-                plan.name
+                options.name
             ))),
-            Err(_) => Err(self.given_up(&plan, &trail)),
+            Err(_) => Err(self.given_up(&options, &attempt_log)),
         }
     }
 
-    pub(crate) fn given_up(&self, plan: &Plan, trail: &Trail) -> Error {
-        trail.given_up(plan.name, plan.patience, &self.topology.describe())
+    pub(crate) fn given_up(&self, options: &CallOptions, attempt_log: &AttemptLog) -> Error {
+        attempt_log.given_up(options.name, options.call_timeout, &self.topology.describe())
     }
 
     /// One attempt after another, until the deadline. Then it stands still: its caller, who waits no longer than that, drops it.
     pub(crate) async fn drive<A>(
         &self,
-        plan: &Plan,
-        trail: &mut Trail,
-        mut attempt: impl FnMut(Wire) -> Attempt<A>,
+        options: &CallOptions,
+        attempt_log: &mut AttemptLog,
+        mut attempt: impl FnMut(Transport) -> Attempt<A>,
     ) -> Result<Response<A>, Stop> {
-        let mut router = Router::new(&self.topology, plan.target);
-        if plan.effect != Effect::Once {
+        let mut router = Router::new(&self.topology, options.target);
+        if options.effect != Effect::Once {
             router = router.repeatable();
         }
         loop {
             let Some(route) = router.next().await else {
-                return Err(Stop::Error(Error::closed(trail.outcome())));
+                return Err(Stop::Error(Error::closed(attempt_log.outcome())));
             };
             // Nobody would hear the answer, and what is known of the outcome would be known no more.
-            if Instant::now() >= plan.deadline() {
+            if Instant::now() >= options.deadline() {
                 std::future::pending::<()>().await;
             }
-            trail.departed();
-            let attempt = attempt(route.wire.clone());
-            match router.fly(&route, self.topology.awaiting(attempt)).await {
-                Flown::Landed(Ok(answer)) => return Ok(answer),
-                Flown::Landed(Err(status)) => self.judge(plan, trail, &mut router, &route, &status).await?,
-                Flown::Overtaken => {
-                    trail.failed(
+            attempt_log.departed();
+            let attempt = attempt(route.transport.clone());
+            match router.run_attempt(&route, self.topology.awaiting(attempt)).await {
+                AttemptResult::Completed(Ok(answer)) => return Ok(answer),
+                AttemptResult::Completed(Err(status)) => {
+                    self.handle_failure(options, attempt_log, &mut router, &route, &status)
+                        .await?
+                }
+                AttemptResult::Superseded => {
+                    attempt_log.failed(
                         &route.address,
                         "no response before the leader changed".to_owned(),
                         true,
                     );
-                    self.may_repeat(plan, trail, "the leader changed")?;
+                    self.may_repeat(options, attempt_log, "the leader changed")?;
                 }
-                Flown::Closed => return Err(Stop::Error(Error::closed(trail.outcome()))),
+                AttemptResult::Closed => return Err(Stop::Error(Error::closed(attempt_log.outcome()))),
             }
         }
     }
 
     /// Decides whether the failed attempt at `route` is followed by another, and waits where that helps.
-    async fn judge(
+    async fn handle_failure(
         &self,
-        plan: &Plan,
-        trail: &mut Trail,
+        options: &CallOptions,
+        attempt_log: &mut AttemptLog,
         router: &mut Router,
         route: &Route,
         status: &Status,
     ) -> Result<(), Stop> {
-        let verdict = Verdict::of(status);
-        let unknown_before = trail.may_be_executed();
-        trail.failed(&route.address, words(status), verdict.may_be_executed());
-        match verdict {
-            Verdict::Redirected(hint) => router.redirected(route, hint, &self.topology),
+        let failure = Failure::of(status);
+        let unknown_before = attempt_log.may_be_executed();
+        attempt_log.failed(&route.address, describe_status(status), failure.may_be_executed());
+        match failure {
+            Failure::Redirected(hint) => router.redirected(route, hint, &self.topology),
             // Any other will do as well.
-            Verdict::Overloaded { .. } if plan.target == Target::Any => router.failed(route),
-            Verdict::Overloaded { retry_after } => router.rest(route, retry_after).await,
-            Verdict::Lost => {
+            Failure::Overloaded { .. } if options.target == Target::Any => router.failed(route),
+            Failure::Overloaded { retry_after } => router.rest(route, retry_after).await,
+            Failure::Lost => {
                 router.failed(route);
-                self.may_repeat(plan, trail, &words(status))?;
+                self.may_repeat(options, attempt_log, &describe_status(status))?;
             }
-            Verdict::ClientUnknown => return Err(Stop::Unnumbered { client: true }),
-            Verdict::RequestForgotten => return Err(Stop::Unnumbered { client: false }),
+            Failure::ClientUnknown => return Err(Stop::Unnumbered { client: true }),
+            Failure::RequestForgotten => return Err(Stop::Unnumbered { client: false }),
             // An earlier attempt may have been executed; only the cluster's own decision tells.
-            Verdict::Final(Error::Invalid { .. } | Error::Denied { .. }) | Verdict::Foreign(_)
+            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_)
                 if unknown_before =>
             {
                 router.failed(route)
             }
-            Verdict::Final(error) => return Err(Stop::Error(error)),
+            Failure::Final(error) => return Err(Stop::Error(error)),
             // A leader that does not know the call will not learn it before the deadline; another replica that does
             // not is none of ours.
-            Verdict::Foreign(error) if route.leads || plan.target != Target::Leader => {
+            Failure::Foreign(error) if route.leads || options.target != Target::Leader => {
                 return Err(Stop::Error(error));
             }
-            Verdict::Foreign(_) => router.failed(route),
+            Failure::Foreign(_) => router.failed(route),
         }
         Ok(())
     }
 
-    fn may_repeat(&self, plan: &Plan, trail: &Trail, why: &str) -> Result<(), Stop> {
-        match plan.effect {
+    fn may_repeat(&self, options: &CallOptions, attempt_log: &AttemptLog, why: &str) -> Result<(), Stop> {
+        match options.effect {
             Effect::None | Effect::Numbered => Ok(()),
-            Effect::Once => Err(Stop::Error(trail.ended(plan.name, why))),
+            Effect::Once => Err(Stop::Error(attempt_log.ended(options.name, why))),
         }
     }
 }

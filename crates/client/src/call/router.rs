@@ -1,8 +1,8 @@
-//! To whom the next attempt goes.
+//! Chooses the replica for the next attempt of a call.
 //!
-//! Promises: a leader that is newly believed is tried at once. One that just failed is tried again only after a pause,
-//! and in between another replica is asked, which holds the request through an election or knows the way. Without any
-//! replica that answers, it waits for one. Left out on purpose: the deadline, which is the caller's.
+//! A new leader is tried at once. A leader that just failed is retried after a pause; in between, the request
+//! goes to another replica, which holds it during an election or redirects it. If no replica is reachable, the
+//! router waits. The caller enforces the deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(crate) enum Target {
     Node(NodeId),
 }
 
-/// See the module.
+/// The routing state of one call or stream.
 #[derive(Debug)]
 pub(crate) struct Router {
     views: watch::Receiver<Arc<View>>,
@@ -56,10 +56,10 @@ pub(crate) struct Router {
 
 /// How an attempt ended.
 #[derive(Debug)]
-pub(crate) enum Flown<T> {
-    Landed(T),
+pub(crate) enum AttemptResult<T> {
+    Completed(T),
     /// It was given up: another way is better.
-    Overtaken,
+    Superseded,
     /// The client was closed.
     Closed,
 }
@@ -149,16 +149,20 @@ impl Router {
     }
 
     /// Waits for `attempt` at `route`, until a better way shows.
-    pub(crate) async fn fly<T>(&mut self, route: &Route, attempt: impl Future<Output = T>) -> Flown<T> {
+    pub(crate) async fn run_attempt<T>(
+        &mut self,
+        route: &Route,
+        attempt: impl Future<Output = T>,
+    ) -> AttemptResult<T> {
         tokio::pin!(attempt);
         loop {
             tokio::select! {
                 biased;
-                landed = &mut attempt => return Flown::Landed(landed),
+                landed = &mut attempt => return AttemptResult::Completed(landed),
                 changed = self.views.changed() => {
                     let view = Arc::clone(&self.views.borrow_and_update());
                     if changed.is_err() || view.closed {
-                        return Flown::Closed;
+                        return AttemptResult::Closed;
                     }
                     if self.is_overtaken(route, &view) {
                         break;
@@ -167,39 +171,41 @@ impl Router {
             }
         }
         if self.repeatable {
-            return Flown::Overtaken;
+            return AttemptResult::Superseded;
         }
         tokio::select! {
             biased;
-            landed = attempt => Flown::Landed(landed),
-            () = sleep(GRACE) => Flown::Overtaken,
+            landed = attempt => AttemptResult::Completed(landed),
+            () = sleep(GRACE) => AttemptResult::Superseded,
         }
     }
 
     /// Lets `delay` pass before an attempt at `route`, unless a leader comes to be believed meanwhile, be it the one at
     /// `route`: what was waited for is over then.
-    pub(crate) async fn hold(&mut self, route: &Route, delay: Duration) -> Flown<()> {
+    pub(crate) async fn hold(&mut self, route: &Route, delay: Duration) -> AttemptResult<()> {
         let newer = async {
             loop {
                 {
                     let view = self.views.borrow_and_update();
                     if view.closed {
-                        return Flown::Closed;
+                        return AttemptResult::Closed;
                     }
                     if view
                         .leader
                         .as_ref()
                         .is_some_and(|leader| leader.belief > route.belief)
                     {
-                        return Flown::Overtaken;
+                        return AttemptResult::Superseded;
                     }
                 }
                 if self.views.changed().await.is_err() {
-                    return Flown::Closed;
+                    return AttemptResult::Closed;
                 }
             }
         };
-        timeout(delay, newer).await.unwrap_or(Flown::Landed(()))
+        timeout(delay, newer)
+            .await
+            .unwrap_or(AttemptResult::Completed(()))
     }
 
     fn is_overtaken(&self, route: &Route, view: &View) -> bool {

@@ -1,4 +1,4 @@
-//! A collection as a proxy needs it.
+//! A cached collection, with everything that a proxy needs to route a request.
 
 use std::collections::BTreeMap;
 

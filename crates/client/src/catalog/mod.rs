@@ -1,18 +1,9 @@
-//! The catalog in memory: what a proxy asks at every request, answered without one to the cluster.
-//!
-//! Promises: it follows the cluster's changes by itself, over replicas that die and histories that are forgotten; an answer is of one
-//! revision, whole, and never of an earlier one than the answer before. It says how old it may be, and fails rather than answer
-//! when that is too old. All handles of one client share it; it begins with the first of them and ends with the client.
-//!
-//! What it costs: the whole catalog in memory, which the cluster's limits bound (65,536 collections, and as many partitions): 1.6 kB
-//! for a collection with five fields and 70 bytes for a partition. A lookup takes some hashes and a read lock; a change costs what it
-//! touches. The cluster keeps one watch for it. Left out on purpose: segments, of which there are millions; and how far something is
-//! loaded, which `GetLoadState` counts when it is asked.
+//! An in-memory cache of the catalog, kept up to date by one watch. [`Catalog`] states its guarantees.
 
-mod book;
 mod collection;
-mod follow;
-mod known;
+mod lookup;
+mod state;
+mod sync;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +11,14 @@ use std::time::Duration;
 use quorate_api::v1;
 use tokio::time::{Instant, sleep_until};
 
-use crate::client::Client;
 use crate::error::{Error, Outcome};
+use crate::handle::Handle;
+use crate::root::Root;
 use crate::topology::closed;
-use book::Book;
 pub use collection::CatalogCollection;
-pub(crate) use follow::Following;
-use known::Known;
+use lookup::CatalogLookup;
+use state::CacheState;
+pub(crate) use sync::CatalogSync;
 
 /// Older answers are refused, unless the caller says otherwise: three times as long as a healthy cluster is silent.
 const AGE_MAX: Duration = Duration::from_secs(15);
@@ -58,14 +50,14 @@ const ASK_AGAIN: Duration = Duration::from_millis(500);
 /// ```
 #[derive(Debug, Clone)]
 pub struct Catalog {
-    client: Client,
-    following: Arc<Following>,
+    handle: Handle,
+    sync: Arc<CatalogSync>,
     age_max: Duration,
 }
 
 /// The revision and staleness of a [`Catalog`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CatalogStanding {
+pub struct CatalogStatus {
     /// The cache includes all changes up to this revision; 0 before the initial state has arrived.
     pub revision: u64,
     /// The cache includes all changes older than this, provided that the network is healthy. It is at most
@@ -75,12 +67,10 @@ pub struct CatalogStanding {
 }
 
 impl Catalog {
-    pub(crate) fn new(client: Client) -> Self {
-        let core = client.core();
-        let following = core.catalog.get_or_init(|| Arc::new(Following::start(core)));
+    pub(crate) fn new(handle: Handle, sync: Arc<CatalogSync>) -> Self {
         Self {
-            following: Arc::clone(following),
-            client,
+            sync,
+            handle,
             age_max: AGE_MAX,
         }
     }
@@ -102,7 +92,7 @@ impl Catalog {
     /// [`Error::Unavailable`] if the cache is too stale or has not been filled yet. The message gives its age
     /// and the cause.
     pub fn collection(&self, database: &str, name: &str) -> Result<Option<Arc<CatalogCollection>>, Error> {
-        self.look(|book| book.find(database, name))
+        self.look(|lookup| lookup.find(database, name))
     }
 
     /// Looks up a collection by id.
@@ -110,13 +100,20 @@ impl Catalog {
     /// # Errors
     /// See [`Self::collection`].
     pub fn collection_by_id(&self, id: u64) -> Result<Option<Arc<CatalogCollection>>, Error> {
-        self.look(|book| book.get(id))
+        self.look(|lookup| lookup.get(id))
     }
 
     /// Returns the cache's revision and staleness. Later lookups see this revision or a newer one.
     #[must_use]
-    pub fn standing(&self) -> CatalogStanding {
-        self.following.known.borrow().standing()
+    pub fn status(&self) -> CatalogStatus {
+        self.sync.known.borrow().status()
+    }
+
+    /// The former name of [`Self::status`].
+    #[deprecated(note = "renamed to `status`")]
+    #[must_use]
+    pub fn standing(&self) -> CatalogStatus {
+        self.status()
     }
 
     /// Waits until the cache includes all changes up to `revision`. Pass the revision from another client's
@@ -125,13 +122,10 @@ impl Catalog {
     /// # Errors
     /// [`Error::Unavailable`] if the client's deadline expires.
     pub async fn reached(&self, revision: u64) -> Result<(), Error> {
-        let deadline = Instant::now() + self.client.patience();
-        let (mut known, mut views) = (
-            self.following.known.subscribe(),
-            self.client.core().topology.views(),
-        );
+        let deadline = Instant::now() + self.handle.call_timeout();
+        let (mut known, mut views) = (self.sync.known.subscribe(), self.handle.core().topology.views());
         loop {
-            self.following.ask(revision);
+            self.sync.ask(revision);
             let until = deadline.min(Instant::now() + ASK_AGAIN);
             tokio::select! {
                 biased;
@@ -140,9 +134,9 @@ impl Catalog {
                 () = sleep_until(until) => {}
             }
             if until == deadline {
-                let patience = self.client.patience();
-                let why = format!("the catalog did not reach revision {revision} within {patience:?}");
-                return Err(self.unavailable(&self.following.known.borrow(), &why));
+                let call_timeout = self.handle.call_timeout();
+                let why = format!("the catalog did not reach revision {revision} within {call_timeout:?}");
+                return Err(self.unavailable(&self.sync.known.borrow(), &why));
             }
         }
     }
@@ -154,10 +148,10 @@ impl Catalog {
     /// [`Error::Unavailable`] if the client's deadline expires.
     pub async fn refresh(&self) -> Result<u64, Error> {
         let (asked, request) = (Instant::now(), v1::HasCollectionRequest::default());
-        let answer = self.client.root().has_collection(request).await?;
+        let answer = Root::new(self.handle.clone()).has_collection(request).await?;
         let revision = answer.position.unwrap_or_default().revision;
         self.reached(revision).await?;
-        self.following.known.send_if_modified(|known| {
+        self.sync.known.send_if_modified(|known| {
             known.completed(Some(asked));
             // Nobody waits for that.
             false
@@ -165,11 +159,11 @@ impl Catalog {
         Ok(revision)
     }
 
-    fn look<T>(&self, find: impl FnOnce(&Book) -> T) -> Result<T, Error> {
-        let known = self.following.known.borrow();
-        let age = known.standing().age;
+    fn look<T>(&self, find: impl FnOnce(&CatalogLookup) -> T) -> Result<T, Error> {
+        let known = self.sync.known.borrow();
+        let age = known.status().age;
         if known.revision.is_some() && age.unwrap_or(Duration::MAX) <= self.age_max {
-            return Ok(find(&known.book));
+            return Ok(find(&known.lookup));
         }
         let why = match age {
             Some(age) => format!("the catalog cache has been out of sync for {age:.1?}"),
@@ -178,9 +172,9 @@ impl Catalog {
         Err(self.unavailable(&known, &why))
     }
 
-    fn unavailable(&self, known: &Known, why: &str) -> Error {
+    fn unavailable(&self, known: &CacheState, why: &str) -> Error {
         let trouble = known.trouble.clone();
-        let now = trouble.unwrap_or_else(|| self.client.core().topology.describe());
+        let now = trouble.unwrap_or_else(|| self.handle.core().topology.describe());
         Error::Unavailable {
             outcome: Outcome::NotExecuted,
             why: format!("{why}; now {now}"),
@@ -188,9 +182,9 @@ impl Catalog {
     }
 }
 
-impl Known {
-    fn standing(&self) -> CatalogStanding {
-        CatalogStanding {
+impl CacheState {
+    fn status(&self) -> CatalogStatus {
+        CatalogStatus {
             revision: self.revision.unwrap_or_default(),
             age: self.complete_at.map(|at| at.elapsed()),
         }

@@ -1,4 +1,4 @@
-//! One attempt to attach a session's stream, and what came of it.
+//! One attempt to open or resume a session's stream.
 
 use std::time::Duration;
 
@@ -9,8 +9,9 @@ use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::call::{Flown, Router, Verdict, words};
+use crate::call::{AttemptResult, Failure, Router};
 use crate::error::Error;
+use crate::status_text::describe_status;
 use crate::topology::{Leader, Route, Topology};
 
 /// A leader that does not answer within this time is asked again, or another one. Longer than any leader tries: who hangs up on a busy
@@ -76,15 +77,15 @@ pub(super) async fn attach(
 ) -> Attempt {
     let overtaken = || Attempt::Again(format!("the leader changed while attaching to {}", route.address));
     match router.hold(&route, delay).await {
-        Flown::Landed(()) => {}
-        Flown::Overtaken => return overtaken(),
-        Flown::Closed => return Attempt::Closed,
+        AttemptResult::Completed(()) => {}
+        AttemptResult::Superseded => return overtaken(),
+        AttemptResult::Closed => return Attempt::Closed,
     }
     let resumes = open.session_id != 0;
     let (requests, outgoing) = mpsc::channel(QUEUE);
     // The queue is new and empty.
     let _ = requests.try_send(request(attach_request::Kind::Open(open)));
-    let mut client = v1::sessions_client::SessionsClient::new(route.wire.clone());
+    let mut client = v1::sessions_client::SessionsClient::new(route.transport.clone());
     let opening = async {
         let sent = Instant::now();
         let answered = timeout(ANSWER_TIMEOUT, async {
@@ -96,18 +97,20 @@ pub(super) async fn attach(
             .await
             .map(|answered| answered.map(|(answers, first)| (sent, answers, first)))
     };
-    let (sent, answers, first) = match router.fly(&route, Box::pin(opening)).await {
-        Flown::Landed(Ok(Ok(opened))) => opened,
-        Flown::Landed(Ok(Err(status))) => return judge(topology, router, &route, &status, resumes).await,
-        Flown::Landed(Err(_)) => {
+    let (sent, answers, first) = match router.run_attempt(&route, Box::pin(opening)).await {
+        AttemptResult::Completed(Ok(Ok(opened))) => opened,
+        AttemptResult::Completed(Ok(Err(status))) => {
+            return judge(topology, router, &route, &status, resumes).await;
+        }
+        AttemptResult::Completed(Err(_)) => {
             router.failed(&route);
             return Attempt::Again(format!(
                 "{} did not respond within {ANSWER_TIMEOUT:?}",
                 route.address
             ));
         }
-        Flown::Overtaken => return overtaken(),
-        Flown::Closed => return Attempt::Closed,
+        AttemptResult::Superseded => return overtaken(),
+        AttemptResult::Closed => return Attempt::Closed,
     };
     match first {
         Some(attach_response::Kind::Opened(opened)) => Attempt::Attached(Box::new(Attached {
@@ -148,18 +151,18 @@ async fn judge(
     status: &Status,
     resumes: bool,
 ) -> Attempt {
-    match Verdict::of(status) {
-        Verdict::Redirected(hint) => router.redirected(route, hint, topology),
-        Verdict::Overloaded { retry_after } => router.rest(route, retry_after).await,
-        Verdict::Final(Error::Refused {
+    match Failure::of(status) {
+        Failure::Redirected(hint) => router.redirected(route, hint, topology),
+        Failure::Overloaded { retry_after } => router.rest(route, retry_after).await,
+        Failure::Final(Error::Refused {
             reason: v1::Reason::SessionFenced | v1::Reason::SessionNotFound,
             ..
         }) if resumes => return Attempt::Fenced,
-        Verdict::Final(error) => return Attempt::Refused(error),
-        Verdict::Foreign(error) if route.leads => return Attempt::Refused(error),
-        Verdict::Foreign(_) | Verdict::Lost | Verdict::ClientUnknown | Verdict::RequestForgotten => {
+        Failure::Final(error) => return Attempt::Refused(error),
+        Failure::Foreign(error) if route.leads => return Attempt::Refused(error),
+        Failure::Foreign(_) | Failure::Lost | Failure::ClientUnknown | Failure::RequestForgotten => {
             router.failed(route);
         }
     }
-    Attempt::Again(format!("{} returned: {}", route.address, words(status)))
+    Attempt::Again(format!("{} returned: {}", route.address, describe_status(status)))
 }

@@ -5,8 +5,8 @@
 //! once. The same stream carries the worker's assignments; see [`crate::Worker`].
 
 mod attach;
-mod keeper;
-mod life;
+mod keepalive;
+mod state;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,26 +19,26 @@ use quorate_types::limits::{SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
+use crate::assignments::SharedAssignments;
 use crate::call::{Router, Target};
-use crate::client::Client;
 use crate::error::{Error, Outcome};
+use crate::handle::Handle;
 use crate::pages::rows;
-use crate::worker::Desk;
 use attach::{Attached, Attempt, attach};
-use keeper::{Close, Keeper, millis};
-use life::{Life, resume_delay};
+use keepalive::{Close, KeepaliveTask, millis};
+use state::{SessionTracker, resume_delay};
 
-pub use life::SessionState;
+pub use state::SessionState;
 
 /// A session that is not open yet.
 #[derive(Debug)]
 pub struct OpenSession {
-    client: Client,
+    handle: Handle,
     worker: v1::Worker,
     ttl: Duration,
     states: watch::Sender<SessionState>,
     /// Absent when the session takes no work.
-    desk: Option<Arc<Desk>>,
+    assignments: Option<Arc<SharedAssignments>>,
 }
 
 /// An open worker session. The client keeps it alive and resumes it after a leader change.
@@ -63,7 +63,7 @@ pub struct OpenSession {
 /// cannot expire from missed keepalives; it does not cover the grace period after a broken stream.
 #[derive(Debug)]
 pub struct Session {
-    client: Client,
+    handle: Handle,
     id: u64,
     epoch: Epoch,
     states: watch::Receiver<SessionState>,
@@ -72,19 +72,19 @@ pub struct Session {
 }
 
 impl OpenSession {
-    pub(crate) fn new(client: Client, worker: v1::Worker, ttl: Duration) -> Self {
+    pub(crate) fn new(handle: Handle, worker: v1::Worker, ttl: Duration) -> Self {
         Self {
-            client,
+            handle,
             worker,
             ttl,
             states: watch::Sender::new(SessionState::Connecting),
-            desk: None,
+            assignments: None,
         }
     }
 
-    /// The session takes work, which is kept at `desk`.
-    pub(crate) fn taking(mut self, desk: Arc<Desk>) -> Self {
-        self.desk = Some(desk);
+    /// The session takes work, which is kept at `assignments`.
+    pub(crate) fn taking(mut self, assignments: Arc<SharedAssignments>) -> Self {
+        self.assignments = Some(assignments);
         self
     }
 
@@ -106,12 +106,12 @@ impl OpenSession {
             let message = format!("must be between 1 second and 1 day, but is {:?}", self.ttl);
             return Err(Error::invalid("ttl", message));
         }
-        let patience = self.client.patience();
+        let call_timeout = self.handle.call_timeout();
         let mut said = String::new();
-        let attached = match timeout(patience, Box::pin(self.attach(&mut said))).await {
+        let attached = match timeout(call_timeout, Box::pin(self.attach(&mut said))).await {
             Ok(attached) => attached?,
             Err(_) => {
-                let topology = &self.client.core().topology;
+                let topology = &self.handle.core().topology;
                 let outcome = if said.is_empty() {
                     Outcome::NotExecuted
                 } else {
@@ -120,7 +120,7 @@ impl OpenSession {
                 return Err(Error::Unavailable {
                     outcome,
                     why: format!(
-                        "could not open a session within {patience:?}; {said}; now {}",
+                        "could not open a session within {call_timeout:?}; {said}; now {}",
                         topology.describe()
                     ),
                 });
@@ -130,14 +130,14 @@ impl OpenSession {
     }
 
     async fn attach(&self, said: &mut String) -> Result<Box<Attached>, Error> {
-        let core = self.client.core();
+        let core = self.handle.core();
         let mut router = Router::new(&core.topology, Target::Leader);
         let open = v1::OpenSession {
             worker: Some(self.worker.clone()),
             ttl_ms: millis(self.ttl),
             session_id: 0,
             epoch: 0,
-            takes_work: self.desk.as_ref().map(|desk| desk.takes()),
+            takes_work: self.assignments.as_ref().map(|assignments| assignments.takes()),
         };
         for failures in 0.. {
             let Some(route) = router.next().await else {
@@ -162,33 +162,33 @@ impl OpenSession {
         let opened = attached.opened;
         let (control, requests) = mpsc::channel(1);
         let (confirmed, confirmations) = watch::channel(attached.sent);
-        let mut life = Life::new(attached.sent, self.client.core().began);
-        life.opened(attached.sent, Duration::from_millis(opened.ttl_ms));
+        let mut tracker = SessionTracker::new(attached.sent, self.handle.core().began);
+        tracker.opened(attached.sent, Duration::from_millis(opened.ttl_ms));
         let session = Session {
-            client: self.client,
+            handle: self.handle,
             id: opened.session_id,
             epoch: Epoch(opened.epoch),
             states: self.states.subscribe(),
             confirmed: confirmations,
             control,
         };
-        confirmed.send_replace(life.confirmed_until());
-        self.states.send_replace(life.state());
-        let keeper = Keeper {
-            core: Arc::clone(session.client.core()),
+        confirmed.send_replace(tracker.confirmed_until());
+        self.states.send_replace(tracker.state());
+        let keepalive_task = KeepaliveTask {
+            core: Arc::clone(session.handle.core()),
             worker: self.worker,
             id: opened.session_id,
             epoch: opened.epoch,
             ttl: self.ttl,
             resume_within: Duration::ZERO,
-            life,
+            tracker,
             states: self.states,
             confirmed,
             control: requests,
             closing: None,
-            desk: self.desk,
+            assignments: self.assignments,
         };
-        session.client.core().spawn(keeper.run(attached));
+        session.handle.core().spawn(keepalive_task.run(attached));
         session
     }
 }
@@ -233,27 +233,29 @@ impl Session {
                 let _ = closed.await;
             }
         };
-        let patience = self.client.patience();
-        timeout(patience, asked).await.map_err(|_| Error::Unavailable {
-            outcome: Outcome::Unknown,
-            why: format!(
-                "session {} was not closed within {patience:?} and will expire automatically; {}",
-                self.id,
-                self.client.core().topology.describe()
-            ),
-        })
+        let call_timeout = self.handle.call_timeout();
+        timeout(call_timeout, asked)
+            .await
+            .map_err(|_| Error::Unavailable {
+                outcome: Outcome::Unknown,
+                why: format!(
+                    "session {} was not closed within {call_timeout:?} and will expire automatically; {}",
+                    self.id,
+                    self.handle.core().topology.describe()
+                ),
+            })
     }
 }
 
 /// Lists the sessions of all workers.
 #[derive(Debug, Clone)]
 pub struct Sessions {
-    client: Client,
+    handle: Handle,
 }
 
 impl Sessions {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client }
+    pub(crate) fn new(handle: Handle) -> Self {
+        Self { handle }
     }
 
     /// One page of the live sessions, linearizable; see [`Sessions::list_all`].
@@ -261,7 +263,7 @@ impl Sessions {
     /// # Errors
     /// See [`Error`].
     pub async fn list(&self, request: v1::ListSessionsRequest) -> Result<v1::ListSessionsResponse, Error> {
-        self.client
+        self.handle
             .read("/quorate.v1.Sessions/ListSessions", request)
             .await
     }

@@ -1,10 +1,9 @@
-//! How long to wait before an address is dialled again.
+//! The delay before reconnecting to an address.
 //!
-//! Promises: short while no replica is heard. Otherwise nothing waits for this one: the next leader is among those that are there, and a
-//! thousand clients that dial a dead leader take the time from its successor. Never longer than [`DELAY_MAX`], or a few seconds while others are
-//! heard; jittered, so that the clients of a dead replica do not come back together. An address that answers and breaks at once is not
-//! dialled faster than one that refuses. One that accepts and says nothing is given twice as long the next time: most likely thousands of clients came to it at
-//! once, and those that give up and come again keep it from answering anybody. Left out on purpose: the clock.
+//! The delay is short, at most [`DELAY_MAX`], while no replica responds. Otherwise it may grow to a few
+//! seconds, so that reconnecting clients do not slow down the next leader. It has jitter. A connection that
+//! breaks at once counts as refused. If a replica accepts but stays silent, it gets twice as long next time,
+//! because a reconnect storm is the likely cause.
 
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How often that is doubled at most.
 const DOUBLED_MAX: u32 = 3;
 
-/// See the module.
+/// The reconnect delay of one address.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     failures: u32,
@@ -34,7 +33,7 @@ pub(super) struct Backoff {
 
 impl Backoff {
     /// How long the next connection may take until something is heard on it.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn call_timeout(&self) -> Duration {
         PATIENCE * (1 << self.silent.min(DOUBLED_MAX))
     }
 
@@ -76,13 +75,13 @@ mod tests {
         let mut backoff = Backoff::default();
         let mut seconds = Vec::new();
         for _ in 0..5 {
-            seconds.push(backoff.patience().as_secs());
+            seconds.push(backoff.call_timeout().as_secs());
             backoff.heard_nothing();
             backoff.after(Duration::ZERO, false, 0.0);
         }
         assert_eq!(seconds, [2, 4, 8, 16, 16]);
         backoff.after(Duration::from_millis(1), false, 0.0);
-        assert_eq!(backoff.patience().as_secs(), 2);
+        assert_eq!(backoff.call_timeout().as_secs(), 2);
     }
 
     const SHORT: Duration = Duration::ZERO;

@@ -1,18 +1,15 @@
-//! Where the replicas are and which of them leads.
+//! Tracks the replicas of the cluster and its leader.
 //!
-//! Promises: one channel and one open topology stream for each known replica, so that a new leader is pushed over a
-//! connection that is already there, and the requests for it leave over one, too. On the path from a leader's death
-//! to the first answer of its successor nothing waits for a timer: the broken connection fails its requests at once,
-//! these wait for the next [`View`], and a push makes that view. A replica whose stream does not answer is not sent
-//! requests: they would queue behind a dial.
-//!
-//! Left out on purpose: what to do with a request; see [`crate::call`].
+//! The client keeps a connection and a topology stream open to every known replica. A failover therefore needs
+//! no new connection and no timer: requests on the broken connection fail at once, and wait for the [`View`]
+//! that names the new leader. A replica gets no requests until its stream responds, because they would queue
+//! behind the connection attempt.
 
-mod answer;
 mod backoff;
-mod belief;
-mod inquiry;
-mod link;
+mod connection;
+mod leader_probe;
+mod report;
+mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,18 +20,18 @@ use quorate_types::NodeId;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use answer::Heard;
-pub use answer::Leader;
-use belief::Beliefs;
-pub(crate) use inquiry::LATE_AFTER;
+pub(crate) use leader_probe::LATE_AFTER;
+pub use report::Leader;
+use report::ReplicaReport;
+use tracker::LeaderTracker;
 
 use crate::login::Login;
-use crate::wire::Wire;
+use crate::transport::Transport;
 
 /// Addresses that are dialled at once, at most: a hostile answer must not make thousands. Later ones are left out.
 const LINKS_MAX: usize = 32;
 
-/// A way to a replica that answers.
+/// A connection to a replica that responds.
 #[derive(Debug, Clone)]
 pub(crate) struct Route {
     pub(crate) node: NodeId,
@@ -45,10 +42,10 @@ pub(crate) struct Route {
     pub(crate) belief: u64,
     /// Whether it was believed to lead.
     pub(crate) leads: bool,
-    pub(crate) wire: Wire,
+    pub(crate) transport: Transport,
 }
 
-/// What requests need to know at one moment.
+/// The reachable replicas and the leader, at one instant.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     /// The client was closed.
@@ -63,7 +60,7 @@ pub(crate) struct View {
     pub(crate) routes: Vec<Route>,
 }
 
-/// See the module.
+/// The connections to the replicas, and the cached leader.
 #[derive(Debug)]
 pub(crate) struct Topology {
     state: Mutex<State>,
@@ -79,20 +76,20 @@ pub(crate) struct Topology {
 
 #[derive(Debug)]
 struct State {
-    beliefs: Beliefs,
-    wires: BTreeMap<Arc<str>, (u64, Wire)>,
+    tracker: LeaderTracker,
+    transports: BTreeMap<Arc<str>, (u64, Transport)>,
     links_made: u64,
     closed: bool,
 }
 
 impl Topology {
     pub(crate) fn new(seeds: impl IntoIterator<Item = String>, login: Option<Login>) -> Self {
-        let beliefs = Beliefs::new(seeds);
+        let tracker = LeaderTracker::new(seeds);
         Self {
-            wanted: watch::Sender::new(beliefs.wanted()),
+            wanted: watch::Sender::new(tracker.wanted()),
             state: Mutex::new(State {
-                beliefs,
-                wires: BTreeMap::new(),
+                tracker,
+                transports: BTreeMap::new(),
                 links_made: 0,
                 closed: false,
             }),
@@ -113,17 +110,17 @@ impl Topology {
     }
 
     pub(crate) fn members(&self) -> Vec<v1::MemberInfo> {
-        self.lock().beliefs.members().to_vec()
+        self.lock().tracker.members().to_vec()
     }
 
     /// What each address said or why it cannot be heard, for an error message.
     pub(crate) fn describe(&self) -> String {
-        self.lock().beliefs.describe()
+        self.lock().tracker.describe()
     }
 
     /// A replica sent us to `leader`.
     pub(crate) fn hinted(&self, leader: Leader) {
-        self.change(|state| state.beliefs.hinted(leader));
+        self.change(|state| state.tracker.hinted(leader));
     }
 
     /// Ends everything that looks at views.
@@ -131,33 +128,35 @@ impl Topology {
         self.change(|state| state.closed = true);
     }
 
-    fn answered(&self, address: &Arc<str>, link: u64, wire: &Wire, heard: Heard) {
+    fn answered(&self, address: &Arc<str>, link: u64, transport: &Transport, heard: ReplicaReport) {
         self.change(|state| {
-            if state.beliefs.answered(address, heard) {
-                state.wires.insert(Arc::clone(address), (link, wire.clone()));
+            if state.tracker.answered(address, heard) {
+                state
+                    .transports
+                    .insert(Arc::clone(address), (link, transport.clone()));
             } else {
-                state.wires.remove(address);
+                state.transports.remove(address);
             }
         });
     }
 
     fn lost(&self, address: &str, why: String) {
         self.change(|state| {
-            state.wires.remove(address);
-            state.beliefs.lost(address, why);
+            state.transports.remove(address);
+            state.tracker.lost(address, why);
         });
     }
 
     fn dropped(&self, address: &str) {
         self.change(|state| {
-            state.wires.remove(address);
-            state.beliefs.dropped(address);
+            state.transports.remove(address);
+            state.tracker.dropped(address);
         });
     }
 
     /// Nobody is heard: whoever comes back first is the way to the others.
     fn hears_nobody(&self) -> bool {
-        self.lock().wires.is_empty()
+        self.lock().transports.is_empty()
     }
 
     fn next_link(&self) -> u64 {
@@ -187,12 +186,12 @@ impl Topology {
             }
             modified
         });
-        let leader = state.beliefs.leader().filter(|_| !state.closed).cloned();
+        let leader = state.tracker.leader().filter(|_| !state.closed).cloned();
         self.leaders.send_if_modified(|old| replace(old, leader));
         self.wanted
-            .send_if_modified(|old| replace(old, state.beliefs.wanted()));
+            .send_if_modified(|old| replace(old, state.tracker.wanted()));
         self.urgency
-            .send_if_modified(|old| replace(old, state.beliefs.urgency()));
+            .send_if_modified(|old| replace(old, state.tracker.urgency()));
     }
 }
 
@@ -204,17 +203,18 @@ fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
 
 impl State {
     fn view(&self) -> View {
-        let believed = self.beliefs.leader().cloned();
-        let belief = self.beliefs.belief();
-        let routes = self.beliefs.speaking().into_iter().filter_map(|node| {
-            let (address, (link, wire)) = self.wires.get_key_value(self.beliefs.address_of(node)?)?;
+        let believed = self.tracker.leader().cloned();
+        let belief = self.tracker.belief();
+        let routes = self.tracker.speaking().into_iter().filter_map(|node| {
+            let (address, (link, transport)) =
+                self.transports.get_key_value(self.tracker.address_of(node)?)?;
             Some(Route {
                 node,
                 address: Arc::clone(address),
                 link: *link,
                 belief,
                 leads: believed.as_ref().is_some_and(|leader| leader.node == node),
-                wire: wire.clone(),
+                transport: transport.clone(),
             })
         });
         let routes: Vec<Route> = routes.collect();
@@ -269,7 +269,7 @@ pub(crate) async fn keep_links(topology: Arc<Topology>, network: Arc<dyn Network
         for address in now {
             kept.entry(address).or_insert_with_key(|address| {
                 let (topology, network) = (Arc::clone(&topology), Arc::clone(&network));
-                links.spawn(link::keep(topology, network, Arc::from(address.as_str())))
+                links.spawn(connection::keep(topology, network, Arc::from(address.as_str())))
             });
         }
         tokio::select! {

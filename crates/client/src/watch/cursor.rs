@@ -1,14 +1,13 @@
-//! Where a watch stands: a pure state machine from the replicas' messages to the caller's items.
+//! The position of a watch: a pure state machine that turns the replicas' messages into items.
 //!
-//! Promises: of the messages of any number of replicas, each change comes out once and in the order of revisions. A
-//! message that would break the order is an error of that replica, and nothing of it comes out. Left out on purpose:
-//! streams.
+//! Each change is delivered once and in revision order, whichever replicas the messages come from. A message
+//! that would break the order is discarded, and the watch resumes elsewhere.
 
 use quorate_api::v1;
 
-use super::{OnCompaction, WatchItem};
+use super::item::{OnCompaction, WatchItem};
 
-/// See the module.
+/// What a watch has delivered so far.
 #[derive(Debug)]
 pub(super) struct Cursor {
     kinds: Vec<i32>,
@@ -33,7 +32,7 @@ enum Phase {
 
 /// What a message means.
 #[derive(Debug, PartialEq)]
-pub(super) enum Taken {
+pub(super) enum Step {
     /// These come out, perhaps none.
     Items(Vec<WatchItem>),
     /// The replica cannot go on, or said something impossible: resume elsewhere.
@@ -92,7 +91,7 @@ impl Cursor {
     }
 
     /// Takes a replica's message.
-    pub(super) fn take(&mut self, message: v1::WatchResponse) -> Taken {
+    pub(super) fn take(&mut self, message: v1::WatchResponse) -> Step {
         if let Some(cancelled) = message.cancelled {
             return self.cancelled(&cancelled);
         }
@@ -107,39 +106,39 @@ impl Cursor {
                         next: message.revision.saturating_add(1),
                     };
                 }
-                Taken::Items(with_synced(events, first_synced, message.revision))
+                Step::Items(with_synced(events, first_synced, message.revision))
             }
             Phase::Changes { next } => {
                 if let Some(why) = disorder(&message) {
-                    return Taken::Elsewhere(why);
+                    return Step::Elsewhere(why);
                 }
                 let mut fresh = message.events;
                 fresh.retain(|event| event.revision >= *next);
                 *next = (*next).max(message.revision.saturating_add(1));
-                Taken::Items(with_synced(
+                Step::Items(with_synced(
                     events(message.revision, fresh),
                     first_synced,
                     message.revision,
                 ))
             }
-            Phase::Over => Taken::Items(vec![]),
+            Phase::Over => Step::Items(vec![]),
         }
     }
 
-    fn cancelled(&mut self, cancelled: &v1::WatchCancelled) -> Taken {
+    fn cancelled(&mut self, cancelled: &v1::WatchCancelled) -> Step {
         let floor = cancelled.compacted_below;
         if floor == 0 {
-            return Taken::Elsewhere(cancelled.why.clone());
+            return Step::Elsewhere(cancelled.why.clone());
         }
         match self.on_compaction {
             OnCompaction::End => {
                 self.phase = Phase::Over;
-                Taken::Items(vec![WatchItem::Compacted { floor }])
+                Step::Items(vec![WatchItem::Compacted { floor }])
             }
             OnCompaction::Restart => {
                 self.phase = Phase::State { delivered: false };
                 self.synced = false;
-                Taken::Items(vec![WatchItem::Reset])
+                Step::Items(vec![WatchItem::Reset])
             }
         }
     }
@@ -197,7 +196,7 @@ mod tests {
     }
 
     /// Items in short: revisions of events, "s" for synced, "r" for reset, "c" for compacted, "!" for elsewhere.
-    fn short(taken: Taken) -> String {
+    fn short(taken: Step) -> String {
         let item = |item: &WatchItem| match item {
             WatchItem::Events { events, .. } => {
                 let revisions: Vec<String> = events.iter().map(|e| e.revision.to_string()).collect();
@@ -208,8 +207,8 @@ mod tests {
             WatchItem::Compacted { floor } => format!("c{floor}"),
         };
         match taken {
-            Taken::Items(items) => items.iter().map(item).collect::<Vec<_>>().join(" "),
-            Taken::Elsewhere(_) => "!".to_owned(),
+            Step::Items(items) => items.iter().map(item).collect::<Vec<_>>().join(" "),
+            Step::Elsewhere(_) => "!".to_owned(),
         }
     }
 

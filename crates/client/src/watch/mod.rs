@@ -1,12 +1,9 @@
-//! Watches: changes as they happen, from any replica.
+//! Watches, which any replica can serve. [`Watch`] states their guarantees.
 //!
-//! Promises: the watch resumes by itself, at another replica when its own dies or falls silent, and delivers every
-//! change from its beginning on once and in order. When the changes that it would resume with are no longer kept, it
-//! ends, or begins anew with the present state, as the caller chose. It fetches when it is polled, so a slow reader
-//! slows the replica's stream and nobody else. Left out on purpose: a deadline. A watch waits for the cluster for as
-//! long as it takes; [`crate::Client::leader`] shows whether there is one.
+//! A watch reads only when it is polled, so a slow reader delays only its own stream.
 
 mod cursor;
+mod item;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -18,47 +15,14 @@ use quorate_api::v1;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-use crate::call::{Flown, Router, Target, Verdict, words};
-use crate::client::Client;
+use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::error::{Error, Outcome};
+use crate::handle::Handle;
+use crate::status_text::describe_status;
 use crate::topology::{Route, Topology};
-use crate::wire::{ANSWER_BYTES_MAX, Wire};
-use cursor::{Cursor, Taken};
-
-/// What a watch does if the next revision has been compacted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OnCompaction {
-    /// End with [`WatchItem::Compacted`].
-    End,
-    /// Deliver [`WatchItem::Reset`], then the current state, then later changes.
-    Restart,
-}
-
-/// What a watch delivers.
-#[derive(Debug, Clone, PartialEq)]
-pub enum WatchItem {
-    /// The changes of one or more complete revisions, or part of the initial state.
-    Events {
-        /// Every selected change up to this revision has been delivered. For the initial state, this is the
-        /// state's revision.
-        revision: u64,
-        /// Changes are in revision order; the initial state is in no particular order.
-        events: Vec<v1::Event>,
-    },
-    /// The initial state has been delivered; later events are changes.
-    Synced {
-        /// The revision of the initial state.
-        revision: u64,
-    },
-    /// Discard everything delivered so far: the full current state follows, up to the next `Synced`. Sent
-    /// after a compaction with [`OnCompaction::Restart`], and when delivery of the state was interrupted.
-    Reset,
-    /// The last item: the next revision has been compacted.
-    Compacted {
-        /// The oldest revision that is still available.
-        floor: u64,
-    },
-}
+use crate::transport::{RESPONSE_BYTES_MAX, Transport};
+use cursor::{Cursor, Step};
+pub use item::{OnCompaction, WatchItem};
 
 /// A stream of changes, each delivered once and in order. It resumes on another replica if its replica fails,
 /// and has no deadline. It ends after [`WatchItem::Compacted`] or an error.
@@ -69,16 +33,16 @@ pub enum WatchItem {
 pub struct Watch(BoxStream<'static, Result<WatchItem, Error>>);
 
 impl Watch {
-    pub(crate) fn new(client: Client, request: v1::WatchRequest, on_compaction: OnCompaction) -> Self {
-        let watching = Watching::new(&client.core().topology, request, on_compaction);
+    pub(crate) fn new(handle: Handle, request: v1::WatchRequest, on_compaction: OnCompaction) -> Self {
+        let watching = WatchDriver::new(&handle.core().topology, request, on_compaction);
         // The client is held, so that its tasks go on while there is a watch; `None` after an error.
-        let state = (client, Some(watching));
+        let state = (handle, Some(watching));
         Self(
-            stream::unfold(state, |(client, watching)| async move {
+            stream::unfold(state, |(handle, watching)| async move {
                 let mut watching = watching?;
                 let item = watching.next().await?;
                 let watching = item.is_ok().then_some(watching);
-                Some((item, (client, watching)))
+                Some((item, (handle, watching)))
             })
             .boxed(),
         )
@@ -99,7 +63,7 @@ impl Stream for Watch {
 }
 
 /// The state behind a watch.
-pub(crate) struct Watching {
+pub(crate) struct WatchDriver {
     router: Router,
     cursor: Cursor,
     source: Option<(Route, Streaming<v1::WatchResponse>)>,
@@ -112,7 +76,7 @@ pub(crate) struct Watching {
     has_spoken: bool,
 }
 
-impl Watching {
+impl WatchDriver {
     pub(crate) fn new(topology: &Topology, request: v1::WatchRequest, on_compaction: OnCompaction) -> Self {
         Self {
             router: Router::new(topology, Target::Any),
@@ -170,28 +134,32 @@ impl Watching {
         let Some(route) = self.router.next().await else {
             return Err(Error::closed(Outcome::NotExecuted));
         };
-        let client = v1::watch_client::WatchClient::<Wire>::new(route.wire.clone());
-        let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
-        match self.router.fly(&route, Box::pin(client.watch(request))).await {
-            Flown::Landed(Ok(stream)) => {
+        let client = v1::watch_client::WatchClient::<Transport>::new(route.transport.clone());
+        let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
+        match self
+            .router
+            .run_attempt(&route, Box::pin(client.watch(request)))
+            .await
+        {
+            AttemptResult::Completed(Ok(stream)) => {
                 self.source = Some((route, stream.into_inner()));
                 self.has_spoken = false;
                 Ok(())
             }
-            Flown::Landed(Err(status)) => self.judge(&route, &status),
-            Flown::Overtaken => {
+            AttemptResult::Completed(Err(status)) => self.judge(&route, &status),
+            AttemptResult::Superseded => {
                 self.router.failed(&route);
                 Ok(())
             }
-            Flown::Closed => Err(Error::closed(Outcome::NotExecuted)),
+            AttemptResult::Closed => Err(Error::closed(Outcome::NotExecuted)),
         }
     }
 
     async fn listen(&mut self, route: Route, mut stream: Streaming<v1::WatchResponse>) -> Result<(), Error> {
         let before = self.cursor.position();
-        match self.router.fly(&route, stream.message()).await {
-            Flown::Landed(Ok(Some(message))) => match self.take(message) {
-                Taken::Items(items) => {
+        match self.router.run_attempt(&route, stream.message()).await {
+            AttemptResult::Completed(Ok(Some(message))) => match self.take(message) {
+                Step::Items(items) => {
                     self.ready.extend(items);
                     // Only progress counts: a replica that greets and breaks off again must not be asked in a loop.
                     if self.cursor.position() > before {
@@ -199,22 +167,22 @@ impl Watching {
                     }
                     self.source = Some((route, stream));
                 }
-                Taken::Elsewhere(why) => {
+                Step::Elsewhere(why) => {
                     tracing::warn!(address = %route.address, why, "resuming the watch on another replica");
                     self.gone(&route);
                 }
             },
-            Flown::Landed(Ok(None)) | Flown::Overtaken => self.gone(&route),
-            Flown::Landed(Err(status)) => {
+            AttemptResult::Completed(Ok(None)) | AttemptResult::Superseded => self.gone(&route),
+            AttemptResult::Completed(Err(status)) => {
                 self.ready.extend(self.cursor.broken());
                 return self.judge(&route, &status);
             }
-            Flown::Closed => return Err(Error::closed(Outcome::NotExecuted)),
+            AttemptResult::Closed => return Err(Error::closed(Outcome::NotExecuted)),
         }
         Ok(())
     }
 
-    fn take(&mut self, message: v1::WatchResponse) -> Taken {
+    fn take(&mut self, message: v1::WatchResponse) -> Step {
         self.has_spoken = true;
         let (revision, contact) = (message.revision, message.leader_contact_ms);
         let taken = self.cursor.take(message);
@@ -233,14 +201,14 @@ impl Watching {
 
     /// Decides what to do after a replica has failed with `status`.
     fn judge(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
-        match Verdict::of(status) {
-            Verdict::Final(error) | Verdict::Foreign(error) => return Err(error),
-            Verdict::Overloaded { .. }
-            | Verdict::Redirected(_)
-            | Verdict::Lost
-            | Verdict::ClientUnknown
-            | Verdict::RequestForgotten => {
-                tracing::debug!(address = %route.address, said = words(status), "resuming the watch elsewhere");
+        match Failure::of(status) {
+            Failure::Final(error) | Failure::Foreign(error) => return Err(error),
+            Failure::Overloaded { .. }
+            | Failure::Redirected(_)
+            | Failure::Lost
+            | Failure::ClientUnknown
+            | Failure::RequestForgotten => {
+                tracing::debug!(address = %route.address, said = describe_status(status), "resuming the watch elsewhere");
                 self.router.failed(route);
             }
         }

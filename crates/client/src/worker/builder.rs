@@ -1,17 +1,18 @@
-//! How a worker is described and started.
+//! Configures and starts a worker.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use quorate_api::v1;
 use tokio::sync::watch;
 
-use super::crew::Crew;
-use super::desk::Desk;
-use super::{Fence, HandlerError, Shard, Taken, Worker, WorkerState};
+use super::Worker;
+use super::handlers::{Fence, HandlerError, Handlers, Taken};
+use super::runner::HandlerRunner;
+use super::state::WorkerState;
+use crate::assignments::{Shard, SharedAssignments};
 use crate::client::Client;
 use crate::error::Error;
 
@@ -19,21 +20,6 @@ use crate::error::Error;
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
 /// Works that are taken at once.
 const CONCURRENCY_DEFAULT: usize = 16;
-
-type OnAssign =
-    dyn Fn(v1::Assignment, Fence) -> BoxFuture<'static, Result<Taken, HandlerError>> + Send + Sync;
-type OnLead = dyn Fn(Shard, Fence) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync;
-type OnRevoke = dyn Fn(v1::Assignment) -> BoxFuture<'static, ()> + Send + Sync;
-type OnFenced = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
-
-/// What a worker does when the cluster wants something.
-pub(crate) struct Handlers {
-    pub(super) on_assign: Box<OnAssign>,
-    /// `None`: shards are works like others.
-    pub(super) on_lead: Option<Box<OnLead>>,
-    pub(super) on_revoke: Box<OnRevoke>,
-    pub(super) on_fenced: Box<OnFenced>,
-}
 
 /// Configures and starts a [`Worker`]. See [`Worker::builder`].
 pub struct WorkerBuilder {
@@ -181,15 +167,15 @@ impl WorkerBuilder {
     /// # Errors
     /// See [`OpenSession::open`](crate::OpenSession::open).
     pub async fn start(self) -> Result<Worker, Error> {
-        let desk = Arc::new(Desk::new());
+        let assignments = Arc::new(SharedAssignments::new());
         let opening = self
             .client
             .session(self.worker, self.ttl)
-            .taking(Arc::clone(&desk));
+            .taking(Arc::clone(&assignments));
         let session = opening.open().await?;
         let (states, state) = watch::channel(WorkerState::of(*session.state().borrow(), false));
-        let crew = Crew {
-            desk: Arc::clone(&desk),
+        let runner = HandlerRunner {
+            assignments: Arc::clone(&assignments),
             handlers: Arc::new(self.handlers),
             fence: Fence {
                 session_id: session.id(),
@@ -197,12 +183,12 @@ impl WorkerBuilder {
             },
             session: session.state(),
             states,
-            hands_max: self.concurrency,
+            concurrency: self.concurrency,
         };
-        self.client.core().spawn(crew.run());
+        self.client.handle.core().spawn(runner.run());
         Ok(Worker {
             session,
-            desk,
+            assignments,
             states: state,
         })
     }

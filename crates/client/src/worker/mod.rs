@@ -1,100 +1,24 @@
 //! The worker runtime: turns the cluster's assignments into calls of the worker's handlers.
 
 mod builder;
-mod crew;
-mod desk;
-mod ledger;
-mod view;
+mod handlers;
+mod runner;
+mod state;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_types::Epoch;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+use crate::assignments::{AssignmentTracker, SharedAssignments, key};
 use crate::error::Error;
-use crate::session::{Session, SessionState};
-use ledger::Ledger;
+use crate::session::Session;
 
-pub(crate) use builder::Handlers;
 pub use builder::WorkerBuilder;
-pub(crate) use desk::Desk;
-pub use view::{Place, Shard, ShardView, ViewedSegment};
-
-/// The error type of handlers. Any error or string converts to it with `?`.
-pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
-
-/// Identifies a worker's session. Pass it with every write that the worker makes; the cluster rejects writes
-/// from an earlier session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fence {
-    /// The session id.
-    pub session_id: u64,
-    /// The session's epoch.
-    pub epoch: Epoch,
-}
-
-/// The result of taking an assignment.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Taken {
-    /// The worker holds the assignment.
-    Held,
-    /// For an index task: the index is built and the task is complete.
-    Built(v1::BuiltIndex),
-}
-
-impl From<()> for Taken {
-    fn from((): ()) -> Self {
-        Self::Held
-    }
-}
-
-impl From<v1::BuiltIndex> for Taken {
-    fn from(built: v1::BuiltIndex) -> Self {
-        Self::Built(built)
-    }
-}
-
-/// The state of a worker. See [`Session`] for what a worker may do in each state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WorkerState {
-    /// The worker has no session yet.
-    Connecting,
-    /// The worker accepts assignments.
-    Ready,
-    /// The worker has lost its stream to the leader and is trying to resume its session. It keeps working.
-    Jeopardy {
-        /// When the last stream was lost.
-        since: Instant,
-    },
-    /// The worker is draining or drained.
-    Draining,
-    /// The session has ended, and its work is reassigned.
-    Fenced,
-    /// The worker shut down gracefully.
-    Closed,
-}
-
-impl WorkerState {
-    fn of(session: SessionState, draining: bool) -> Self {
-        match session {
-            SessionState::Connecting => Self::Connecting,
-            SessionState::Ready if draining => Self::Draining,
-            SessionState::Ready => Self::Ready,
-            SessionState::Jeopardy { since } => Self::Jeopardy { since },
-            SessionState::Fenced => Self::Fenced,
-            SessionState::Closed => Self::Closed,
-        }
-    }
-
-    /// Whether the state is final: `Fenced` or `Closed`.
-    #[must_use]
-    pub fn is_over(self) -> bool {
-        matches!(self, Self::Fenced | Self::Closed)
-    }
-}
+pub use handlers::{Fence, HandlerError, Taken};
+pub use state::WorkerState;
 
 /// A worker that receives assignments from the cluster.
 ///
@@ -132,7 +56,7 @@ impl WorkerState {
 /// # }
 /// ```
 ///
-/// A query node leads shards with `on_lead`. The handler receives a [`Shard`], whose [`ShardView`] lists
+/// A query node leads shards with `on_lead`. The handler receives a [`Shard`](crate::Shard), whose [`ShardView`](crate::ShardView) lists
 /// where each segment is searched. A search that covers all these locations finds each row exactly once, even
 /// while segments are flushed, compacted or moved:
 ///
@@ -159,7 +83,7 @@ impl WorkerState {
 #[derive(Debug)]
 pub struct Worker {
     session: Session,
-    desk: Arc<Desk>,
+    assignments: Arc<SharedAssignments>,
     states: watch::Receiver<WorkerState>,
 }
 
@@ -179,13 +103,13 @@ impl Worker {
     /// Returns the assignments that the worker holds, including the index tasks in progress.
     #[must_use]
     pub fn held(&self) -> Vec<v1::Assignment> {
-        self.desk.look(Ledger::held)
+        self.assignments.look(AssignmentTracker::held)
     }
 
     /// Reports that the worker lost an assignment, and why. The cluster reassigns it, possibly to this
     /// worker. Returns whether the worker held it.
     pub fn lost(&self, work: &v1::Work, why: impl Into<String>) -> bool {
-        self.desk.lost(ledger::key(work), why.into())
+        self.assignments.lost(key(work), why.into())
     }
 
     /// Drains the worker, waits at most `within` for that to finish, and ends the session. Returns the number
@@ -199,13 +123,13 @@ impl Worker {
         let over = states.wait_for(|state| state.is_over());
         let emptied = async {
             tokio::select! {
-                () = self.desk.drained() => {}
+                () = self.assignments.drained() => {}
                 _ = over => {}
             }
         };
         // Whether it is in time or not, the count tells.
         let _ = timeout(within, emptied).await;
-        let left = self.desk.look(Ledger::len);
+        let left = self.assignments.look(AssignmentTracker::len);
         self.session.close().await?;
         Ok(left)
     }

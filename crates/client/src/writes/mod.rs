@@ -1,12 +1,10 @@
-//! Writes in bulk: many under way on one stream, committed in batches.
+//! Many writes in flight on one stream, at most [`IN_FLIGHT_MAX`].
 //!
-//! Promises: each write is executed at most once, numbered like any other write of the client, and survives changes
-//! of leader. Writes leave in the order in which [`Writes::send`] returned. At most [`UNANSWERED_MAX`] are under way;
-//! a further `send` waits. Left out on purpose: an order of execution. Two writes that are under way together may be
-//! executed in either order, because one that was not taken is sent again later; who needs an order awaits the answer.
+//! Each write is applied at most once and survives leader changes. Writes are sent in order, but a retry can
+//! change the order in which they are applied.
 
-mod pump;
-mod unanswered;
+mod in_flight;
+mod sender;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,15 +18,14 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
-use crate::call::{Verdict, check_size, words};
-use crate::client::Client;
+use crate::call::{Failure, check_size};
 use crate::error::{Error, Outcome};
-use crate::numbered::Numbered;
-use crate::once::{NUMBERS_MAX, never_known};
-use pump::{Fate, Order, Pump, Reply, Submission};
-
-/// Writes of one stream without an answer, at most: what the server takes.
-pub(crate) const UNANSWERED_MAX: usize = 1_024;
+use crate::handle::Handle;
+use crate::request_ids::{REQUEST_IDS_MAX, never_known};
+use crate::status_text::describe_status;
+use crate::write_request::Numbered;
+use in_flight::IN_FLIGHT_MAX;
+use sender::{DeliveryCount, QueuedWrite, Reply, Submission, WriteSender};
 
 /// Before a write whose outcome the replica could not tell is sent again.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
@@ -38,10 +35,10 @@ const AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Each write is applied at most once and is retried across leader changes. At most 1,024 writes are in
 /// flight; further calls to [`Self::send`] wait. Concurrent writes may be applied in any order, so await a
 /// write's response before you send one that depends on it. Clones share the stream, which ends when the last
-/// clone and the last [`Answer`] are dropped.
+/// clone and the last [`PendingWrite`] are dropped.
 #[derive(Debug, Clone)]
 pub struct Writes {
-    client: Client,
+    handle: Handle,
     submissions: mpsc::Sender<Submission>,
     slots: Arc<Semaphore>,
 }
@@ -49,9 +46,9 @@ pub struct Writes {
 /// A future for the response to a write. It must be polled, because it drives retries. If it is dropped, the
 /// outcome of the write is unknown.
 #[must_use = "the outcome of a write is unknown unless its response is awaited"]
-pub struct Answer<A>(BoxFuture<'static, Result<A, Error>>);
+pub struct PendingWrite<A>(BoxFuture<'static, Result<A, Error>>);
 
-impl<A> Future for Answer<A> {
+impl<A> Future for PendingWrite<A> {
     type Output = Result<A, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -60,15 +57,15 @@ impl<A> Future for Answer<A> {
 }
 
 impl Writes {
-    pub(crate) fn new(client: Client) -> Self {
+    pub(crate) fn new(handle: Handle) -> Self {
         // Each submission holds a slot, so the queue is never full.
-        let (submissions, queue) = mpsc::channel(UNANSWERED_MAX);
-        let core = Arc::clone(client.core());
-        client.core().spawn(Pump::new(core, queue).run());
+        let (submissions, queue) = mpsc::channel(IN_FLIGHT_MAX);
+        let core = Arc::clone(handle.core());
+        handle.core().spawn(WriteSender::new(core, queue).run());
         Self {
-            client,
+            handle,
             submissions,
-            slots: Arc::new(Semaphore::new(UNANSWERED_MAX)),
+            slots: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
         }
     }
 
@@ -77,15 +74,15 @@ impl Writes {
     /// # Errors
     /// [`Error::Invalid`] if the write is too large. [`Error::Unavailable`] if the stream has no free slot,
     /// or the client cannot register, before the deadline. The returned future fails like any other write.
-    pub async fn send<W: Numbered>(&self, write: W) -> Result<Answer<W::Answer>, Error> {
+    pub async fn send<W: Numbered>(&self, write: W) -> Result<PendingWrite<W::Answer>, Error> {
         check_size(&write)?;
         let begun = Instant::now();
-        let patience = self.client.patience();
-        let deadline = begun + patience;
+        let call_timeout = self.handle.call_timeout();
+        let deadline = begun + call_timeout;
         let admitted = async {
             let slot = Arc::clone(&self.slots).acquire_owned().await;
             let slot = slot.map_err(|_| Error::closed(Outcome::NotExecuted))?;
-            Ok((slot, self.client.core().number(deadline).await?))
+            Ok((slot, self.handle.core().request_ids.number(deadline).await?))
         };
         let (slot, number) = match timeout_at(deadline, Box::pin(admitted)).await {
             Ok(admitted) => admitted?,
@@ -93,28 +90,28 @@ impl Writes {
                 return Err(Error::Unavailable {
                     outcome: Outcome::NotExecuted,
                     why: format!(
-                        "{} waited {patience:?} behind other writes in flight; {}",
+                        "{} waited {call_timeout:?} behind other writes in flight; {}",
                         W::NAME,
-                        self.client.core().topology.describe()
+                        self.handle.core().topology.describe()
                     ),
                 });
             }
         };
-        let fate = Arc::new(Fate::default());
-        let order = Order {
+        let deliveries = Arc::new(DeliveryCount::default());
+        let order = QueuedWrite {
             write: write.streamed(),
             number,
             numbers: 1,
-            fate: Arc::clone(&fate),
+            deliveries: Arc::clone(&deliveries),
             _slot: slot,
         };
         let reply = self.submit(order)?;
-        let answer = self.clone().answer::<W>(reply, fate, deadline);
-        Ok(Answer(Box::pin(answer)))
+        let answer = self.clone().answer::<W>(reply, deliveries, deadline);
+        Ok(PendingWrite(Box::pin(answer)))
     }
 
-    fn submit(&self, order: Order) -> Result<oneshot::Receiver<Reply>, Error> {
-        let fate = Arc::clone(&order.fate);
+    fn submit(&self, order: QueuedWrite) -> Result<oneshot::Receiver<Reply>, Error> {
+        let deliveries = Arc::clone(&order.deliveries);
         let (reply, receiver) = oneshot::channel();
         self.submissions
             .try_send(Submission {
@@ -122,19 +119,21 @@ impl Writes {
                 reply,
                 since: Instant::now(),
             })
-            .map_err(|_| Error::closed(fate.outcome()))?;
+            .map_err(|_| Error::closed(deliveries.outcome()))?;
         Ok(receiver)
     }
 
     async fn answer<W: Numbered>(
         self,
         mut reply: oneshot::Receiver<Reply>,
-        fate: Arc<Fate>,
+        deliveries: Arc<DeliveryCount>,
         deadline: Instant,
     ) -> Result<W::Answer, Error> {
         let answered = async {
             loop {
-                let (order, said) = (&mut reply).await.map_err(|_| Error::closed(fate.outcome()))?;
+                let (order, said) = (&mut reply)
+                    .await
+                    .map_err(|_| Error::closed(deliveries.outcome()))?;
                 match said {
                     Ok(answer) => {
                         return W::answer(answer).ok_or_else(|| {
@@ -148,12 +147,12 @@ impl Writes {
         match timeout_at(deadline, Box::pin(answered)).await {
             Ok(answer) => answer,
             Err(_) => Err(Error::Unavailable {
-                outcome: fate.outcome(),
+                outcome: deliveries.outcome(),
                 why: format!(
                     "{} got no response within {:?}; {}",
                     W::NAME,
-                    self.client.patience(),
-                    self.client.core().topology.describe()
+                    self.handle.call_timeout(),
+                    self.handle.core().topology.describe()
                 ),
             }),
         }
@@ -163,26 +162,26 @@ impl Writes {
     async fn again(
         &self,
         name: &str,
-        mut order: Order,
+        mut order: QueuedWrite,
         status: &Status,
         deadline: Instant,
     ) -> Result<oneshot::Receiver<Reply>, Error> {
-        let verdict = Verdict::of(status);
+        let failure = Failure::of(status);
         // Apart from the copy that was answered just now.
-        let unknown = order.fate.open() > 1;
-        if !verdict.may_be_executed() {
-            order.fate.come_back();
+        let unknown = order.deliveries.open() > 1;
+        if !failure.may_be_executed() {
+            order.deliveries.come_back();
         }
-        match verdict {
-            Verdict::Overloaded { retry_after } => {
+        match failure {
+            Failure::Overloaded { retry_after } => {
                 sleep(retry_after.mul_f64(1.0 + entropy::random_fraction())).await;
             }
-            Verdict::Redirected(_) | Verdict::Lost => {
+            Failure::Redirected(_) | Failure::Lost => {
                 sleep(AGAIN_AFTER.mul_f64(0.75 + entropy::random_fraction() / 2.0)).await;
             }
-            Verdict::ClientUnknown | Verdict::RequestForgotten => {
-                if matches!(verdict, Verdict::ClientUnknown) {
-                    self.client.core().once.forgotten(&order.number);
+            Failure::ClientUnknown | Failure::RequestForgotten => {
+                if matches!(failure, Failure::ClientUnknown) {
+                    self.handle.core().request_ids.forgotten(&order.number);
                 }
                 if unknown {
                     return Err(Error::Unavailable {
@@ -190,22 +189,22 @@ impl Writes {
                         why: format!("{name}: the cluster evicted this client while the write was in flight"),
                     });
                 }
-                if order.numbers == NUMBERS_MAX {
+                if order.numbers == REQUEST_IDS_MAX {
                     return Err(never_known(name));
                 }
                 order.numbers += 1;
-                order.number = self.client.core().number(deadline).await?;
+                order.number = self.handle.core().request_ids.number(deadline).await?;
             }
-            Verdict::Final(Error::Invalid { .. } | Error::Denied { .. }) | Verdict::Foreign(_) if unknown => {
+            Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_) if unknown => {
                 return Err(Error::Unavailable {
                     outcome: Outcome::Unknown,
                     why: format!(
                         "an earlier attempt of {name} has an unknown outcome, and the retry failed: {}",
-                        words(status)
+                        describe_status(status)
                     ),
                 });
             }
-            Verdict::Final(error) | Verdict::Foreign(error) => return Err(error),
+            Failure::Final(error) | Failure::Foreign(error) => return Err(error),
         }
         self.submit(order)
     }

@@ -9,6 +9,7 @@ mod chaos;
 #[path = "../../../../tests/simulation/clock.rs"]
 mod clock;
 mod cluster;
+mod former_names;
 mod leader;
 mod memory;
 mod model;

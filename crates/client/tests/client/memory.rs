@@ -67,16 +67,16 @@ async fn a_catalog_that_is_out_of_touch_says_for_how_long_and_heals() {
     cluster.model().history = vec![collection(5, "books")];
     let catalog = client.catalog();
     assert!(refusal(&catalog).contains("refresh it first"));
-    assert_eq!((catalog.standing().revision, catalog.standing().age), (0, None));
+    assert_eq!((catalog.status().revision, catalog.status().age), (0, None));
 
     catalog.reached(5).await.expect("it is told");
     let books = catalog.collection("default", "books").expect("in touch");
     assert_eq!(books.expect("it is there").collection.id, 5);
     assert!(catalog.collection("", "maps").expect("in touch").is_none());
-    assert_eq!(catalog.standing().age, Some(Duration::from_millis(100)));
+    assert_eq!(catalog.status().age, Some(Duration::from_millis(100)));
 
     sleep(Duration::from_secs(20)).await;
-    assert_eq!(catalog.standing().age, Some(Duration::from_millis(20_100)));
+    assert_eq!(catalog.status().age, Some(Duration::from_millis(20_100)));
     let said = refusal(&catalog);
     assert!(said.contains("for 20.1s"), "{said}");
     let patient = catalog.with_age_max(Duration::MAX);

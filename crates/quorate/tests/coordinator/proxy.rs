@@ -169,7 +169,7 @@ async fn a_refreshed_catalog_has_what_was_just_written_and_waits_for_no_sign() {
                 .await
                 .unwrap();
             let revision = catalog.refresh().await.unwrap();
-            assert!(catalog.standing().revision >= revision);
+            assert!(catalog.status().revision >= revision);
             if round == 10 {
                 cluster.transfer().await;
             }

@@ -1,9 +1,8 @@
-//! A channel to one replica, made safe against what may sit at its address.
+//! The gRPC channel to one replica. It adds the client's token to each request, and logs in when a replica
+//! requires it.
 //!
-//! Promises: an answer of any bytes is an error at worst. tonic (0.14) panics on a `grpc-status-details-bin` that is
-//! not base64, in the task of the caller, so that header is checked here first and dropped when it is broken: the
-//! status stays, its details are lost. It also adds the client's token to each request, and logs in when a
-//! replica asks for that.
+//! tonic 0.14 panics on a `grpc-status-details-bin` header that is not base64, so the transport drops such a
+//! header and keeps the rest of the status.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,24 +21,24 @@ use tonic::transport::Channel;
 use crate::login::Login;
 
 /// Largest answer that is read, bytes: a page of a listing with the largest rows.
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const DETAILS: &str = "grpc-status-details-bin";
 
-/// A connection to one replica. Clones share it.
+/// A channel to one replica, with the client's login.
 #[derive(Debug, Clone)]
-pub(crate) struct Wire {
+pub(crate) struct Transport {
     channel: Channel,
     login: Option<Arc<Login>>,
 }
 
-impl Wire {
+impl Transport {
     pub(crate) fn new(channel: Channel, login: Option<Arc<Login>>) -> Self {
         Self { channel, login }
     }
 }
 
-impl Service<http::Request<Body>> for Wire {
+impl Service<http::Request<Body>> for Transport {
     type Response = http::Response<Checked>;
     type Error = tonic::transport::Error;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
@@ -79,7 +78,7 @@ fn authenticate(
     request: AuthenticateRequest,
 ) -> BoxFuture<'static, Result<String, Status>> {
     Box::pin(async move {
-        let mut client = AuthClient::new(Wire::new(channel, None));
+        let mut client = AuthClient::new(Transport::new(channel, None));
         let response = client.authenticate(request).await;
         response.map(|response| response.into_inner().token)
     })

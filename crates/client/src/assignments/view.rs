@@ -1,7 +1,7 @@
-//! Where the segments of a shard are searched, as its leader is told.
+//! A shard leader's view of where each segment is searched.
 //!
-//! Promises: a [`ShardView`] never changes once taken, and whoever searches at all its places finds each row of the shard exactly once.
-//! The next one replaces it whole. What is told between two revisions waits for the second one. Left out on purpose: searching.
+//! A [`ShardView`] is immutable, and a search of all its locations finds each row exactly once. Updates become
+//! visible together, when their revision is complete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use quorate_api::v1;
 use quorate_api::v1::shard_segment::Place as Told;
 use tokio::sync::watch;
 
-use super::ledger::{Key, key};
+use super::key::{Key, key};
 
 /// A segment, and where it is searched.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -117,8 +117,8 @@ impl ShardView {
 /// A shard that a query node is assigned to lead, with its latest view.
 #[derive(Debug, Clone)]
 pub struct Shard {
-    pub(super) assignment: v1::Assignment,
-    pub(super) view: watch::Receiver<Arc<ShardView>>,
+    pub(crate) assignment: v1::Assignment,
+    pub(crate) view: watch::Receiver<Arc<ShardView>>,
 }
 
 impl Shard {
@@ -144,24 +144,24 @@ impl Shard {
 
 /// The views of all shards that a worker leads.
 #[derive(Debug, Default)]
-pub(super) struct Views {
+pub(crate) struct Views {
     shards: BTreeMap<Key, watch::Sender<Arc<ShardView>>>,
     /// Told, and not to be searched by yet.
     waiting: Vec<v1::ShardView>,
 }
 
 impl Views {
-    pub(super) fn told(&mut self, told: Vec<v1::ShardView>) {
+    pub(crate) fn told(&mut self, told: Vec<v1::ShardView>) {
         self.waiting.extend(told);
     }
 
     /// The stream broke: what counts is told again.
-    pub(super) fn broke_off(&mut self) {
+    pub(crate) fn broke_off(&mut self) {
         self.waiting.clear();
     }
 
     /// What was told counts from now on. Views of shards that are not `led` any more are over.
-    pub(super) fn settle(&mut self, led: impl Fn(&Key) -> bool) {
+    pub(crate) fn settle(&mut self, led: impl Fn(&Key) -> bool) {
         for told in self.waiting.drain(..) {
             if let Some(key) = told.shard.as_ref().map(key) {
                 // Whoever searches by the view before keeps it.
@@ -172,7 +172,7 @@ impl Views {
         self.shards.retain(|key, _| led(key));
     }
 
-    pub(super) fn watch(&mut self, key: Key) -> watch::Receiver<Arc<ShardView>> {
+    pub(crate) fn watch(&mut self, key: Key) -> watch::Receiver<Arc<ShardView>> {
         self.shards.entry(key).or_default().subscribe()
     }
 }

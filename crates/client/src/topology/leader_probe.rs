@@ -1,9 +1,8 @@
-//! Asking another replica who leads, while an answer of the leader is late.
+//! Asks another replica who leads, while a response from the leader is late.
 //!
-//! Promises: who waits for an answer of a dead leader hears of its successor at once, although its own connection still looks alive: the kernel closes
-//! a dead process's connections one after the other, which takes tens of milliseconds when there were thousands. One inquiry
-//! serves all requests of a client, over a connection that is already there, and moves on when the one that it asks comes to lead. Left out on purpose: giving a late request up; see
-//! [`crate::call`].
+//! The kernel closes the connections of a dead process one by one, which takes tens of milliseconds if there
+//! are thousands. The probe finds the new leader before this client's connection closes. One probe serves all
+//! requests of a client, over an existing connection.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use quorate_api::v1;
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
-use super::answer::Heard;
+use super::report::ReplicaReport;
 use super::{Route, Topology, closed};
 
 /// An answer that takes longer is late. An election takes longer, too, so its outcome is waited for in time. Where most answers take longer, that costs
@@ -89,7 +88,7 @@ impl Topology {
 
     /// Believes what `other` says of the leader until it says no more.
     async fn listen(&self, other: &Route) {
-        let mut client = v1::cluster_client::ClusterClient::new(other.wire.clone());
+        let mut client = v1::cluster_client::ClusterClient::new(other.transport.clone());
         let request = v1::WatchTopologyRequest { hurried: true };
         // Why it ended does not matter: the link to the replica finds out.
         let Ok(said) = client.watch_topology(request).await else {
@@ -97,7 +96,7 @@ impl Topology {
         };
         let mut said = said.into_inner();
         while let Ok(Some(topology)) = said.message().await {
-            if let Some(leader) = Heard::read(topology).leader {
+            if let Some(leader) = ReplicaReport::read(topology).leader {
                 self.hinted(leader);
             }
         }

@@ -1,7 +1,6 @@
-//! Runs a worker's handlers, as the ledger says.
+//! Runs a worker's handlers, with bounded concurrency.
 //!
-//! Promises: so many at once and no more; a handler's error or panic becomes a failure with its reason; when the session is over
-//! everything stops at once.
+//! A handler's error or panic is reported as a failed assignment. All handlers stop when the session ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,56 +10,59 @@ use quorate_api::v1;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
-use super::desk::Desk;
-use super::ledger::{Deed, Done, Key, key};
-use super::{Fence, Handlers, Shard, Taken, WorkerState};
+use super::handlers::{Fence, Handlers, Taken};
+use super::state::WorkerState;
+use crate::assignments::{Action, ActionResult, Key, Shard, SharedAssignments, key};
 use crate::session::SessionState;
 
 /// What is told of one index has room in a message.
 const BUILT_BYTES_MAX: usize = 512 * 1024;
 
-/// See the module.
-pub(super) struct Crew {
-    pub(super) desk: Arc<Desk>,
+/// The task that turns assignment changes into handler calls.
+pub(super) struct HandlerRunner {
+    pub(super) assignments: Arc<SharedAssignments>,
     pub(super) handlers: Arc<Handlers>,
     pub(super) fence: Fence,
     pub(super) session: watch::Receiver<SessionState>,
     pub(super) states: watch::Sender<WorkerState>,
     /// Handlers of each sort at once.
-    pub(super) hands_max: usize,
+    pub(super) concurrency: usize,
 }
 
 /// Handlers that run.
 #[derive(Default)]
-struct Hands {
-    running: JoinSet<Done>,
+struct RunningHandlers {
+    running: JoinSet<ActionResult>,
     takes: BTreeMap<Key, AbortHandle>,
     works: BTreeMap<Id, Key>,
 }
 
-impl Hands {
+impl RunningHandlers {
     fn leaves(&self) -> usize {
         self.works.len() - self.takes.len()
     }
 
-    fn ended(&mut self, ended: Result<(Id, Done), JoinError>) -> Option<(Key, Done)> {
+    fn ended(&mut self, ended: Result<(Id, ActionResult), JoinError>) -> Option<(Key, ActionResult)> {
         let (id, done) = match ended {
             Ok(ended) => ended,
-            Err(error) if error.is_cancelled() => (error.id(), Done::Interrupted),
-            Err(error) => (error.id(), Done::Failed("the handler panicked".to_owned())),
+            Err(error) if error.is_cancelled() => (error.id(), ActionResult::Interrupted),
+            Err(error) => (
+                error.id(),
+                ActionResult::Failed("the handler panicked".to_owned()),
+            ),
         };
         let key = self.works.remove(&id)?;
         let took = self.takes.remove(&key).is_some();
         // Whoever panics while it lets go has let go.
-        let done = if took { done } else { Done::Left };
+        let done = if took { done } else { ActionResult::Left };
         Some((key, done))
     }
 }
 
-impl Crew {
+impl HandlerRunner {
     /// Runs until the session is over.
     pub(super) async fn run(mut self) {
-        let mut hands = Hands::default();
+        let mut active = RunningHandlers::default();
         let (mut draining, mut changed) = (false, false);
         loop {
             let state = *self.session.borrow_and_update();
@@ -73,8 +75,8 @@ impl Crew {
                 break;
             }
             let (takes, leaves) = (
-                hands.takes.len() < self.hands_max,
-                hands.leaves() < self.hands_max,
+                active.takes.len() < self.concurrency,
+                active.leaves() < self.concurrency,
             );
             tokio::select! {
                 biased;
@@ -82,31 +84,31 @@ impl Crew {
                     Ok(()) => changed = true,
                     Err(_) => break,
                 },
-                Some(ended) = hands.running.join_next_with_id() => {
-                    if let Some((key, done)) = hands.ended(ended) {
-                        self.desk.done(key, done);
+                Some(ended) = active.running.join_next_with_id() => {
+                    if let Some((key, done)) = active.ended(ended) {
+                        self.assignments.done(key, done);
                     }
                 }
-                deed = self.desk.deed(takes, leaves) => self.begin(&mut hands, deed),
-                now = self.desk.draining(draining) => draining = now,
+                action = self.assignments.action(takes, leaves) => self.begin(&mut active, action),
+                now = self.assignments.draining(draining) => draining = now,
             }
         }
-        hands.running.shutdown().await;
+        active.running.shutdown().await;
         if *self.states.borrow() == WorkerState::Fenced {
             (self.handlers.on_fenced)().await;
         }
     }
 
-    fn begin(&self, hands: &mut Hands, deed: Deed) {
-        let (told, takes) = match deed {
-            Deed::Interrupt(key) => {
-                if let Some(take) = hands.takes.get(&key) {
+    fn begin(&self, active: &mut RunningHandlers, action: Action) {
+        let (told, takes) = match action {
+            Action::Interrupt(key) => {
+                if let Some(take) = active.takes.get(&key) {
                     take.abort();
                 }
                 return;
             }
-            Deed::Take(told) => (told, true),
-            Deed::Leave(told) => (told, false),
+            Action::Take(told) => (told, true),
+            Action::Leave(told) => (told, false),
         };
         let Some(key) = told.work.as_ref().map(key) else {
             return;
@@ -115,42 +117,42 @@ impl Crew {
         let fence = self.fence;
         let is_led = handlers.on_lead.is_some() && key.0 == i32::from(v1::WorkKind::QueryChannel);
         let handle = if takes && is_led {
-            let shard = self.desk.shard(key, told);
-            hands.running.spawn(lead(handlers, shard, fence))
+            let shard = self.assignments.shard(key, told);
+            active.running.spawn(lead(handlers, shard, fence))
         } else if takes {
-            hands.running.spawn(take(handlers, told, fence))
+            active.running.spawn(take(handlers, told, fence))
         } else {
-            hands.running.spawn(async move {
+            active.running.spawn(async move {
                 (handlers.on_revoke)(told).await;
-                Done::Left
+                ActionResult::Left
             })
         };
-        hands.works.insert(handle.id(), key);
+        active.works.insert(handle.id(), key);
         if takes {
-            hands.takes.insert(key, handle);
+            active.takes.insert(key, handle);
         }
     }
 }
 
-async fn lead(handlers: Arc<Handlers>, shard: Shard, fence: Fence) -> Done {
+async fn lead(handlers: Arc<Handlers>, shard: Shard, fence: Fence) -> ActionResult {
     let generation = shard.assignment().generation;
     let Some(on_lead) = &handlers.on_lead else {
-        return Done::Failed("this worker has no `on_lead` handler".to_owned());
+        return ActionResult::Failed("this worker has no `on_lead` handler".to_owned());
     };
     match on_lead(shard, fence).await {
-        Ok(()) => Done::Taken { generation },
-        Err(error) => Done::Failed(error.to_string()),
+        Ok(()) => ActionResult::Taken { generation },
+        Err(error) => ActionResult::Failed(error.to_string()),
     }
 }
 
-async fn take(handlers: Arc<Handlers>, told: v1::Assignment, fence: Fence) -> Done {
+async fn take(handlers: Arc<Handlers>, told: v1::Assignment, fence: Fence) -> ActionResult {
     let generation = told.generation;
     match (handlers.on_assign)(told, fence).await {
-        Ok(Taken::Held) => Done::Taken { generation },
+        Ok(Taken::Held) => ActionResult::Taken { generation },
         Ok(Taken::Built(built)) if built.encoded_len() > BUILT_BYTES_MAX => {
-            Done::Failed("the index has too many files to report".to_owned())
+            ActionResult::Failed("the index has too many files to report".to_owned())
         }
-        Ok(Taken::Built(built)) => Done::Built(built),
-        Err(error) => Done::Failed(error.to_string()),
+        Ok(Taken::Built(built)) => ActionResult::Built(built),
+        Err(error) => ActionResult::Failed(error.to_string()),
     }
 }

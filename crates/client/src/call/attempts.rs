@@ -1,7 +1,6 @@
-//! What became of a call's attempts so far: whether one may have been executed, and what was said.
+//! Records the attempts of a call: their errors, and whether one may have been executed.
 //!
-//! Promises: [`Trail::outcome`] is `NotExecuted` only when every attempt was answered "not executed" by a replica, or
-//! none was made. Left out on purpose: deciding on the next attempt.
+//! [`AttemptLog::outcome`] is `NotExecuted` only if a replica reported that for every attempt.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +10,9 @@ use crate::error::{Error, Outcome};
 /// Addresses whose words are kept; a group has fewer.
 const ADDRESSES_MAX: usize = 16;
 
-/// See the module.
+/// The attempts of one call so far.
 #[derive(Debug)]
-pub(crate) struct Trail {
+pub(crate) struct AttemptLog {
     /// Whether the call changes anything at all.
     effect: bool,
     in_flight: bool,
@@ -21,7 +20,7 @@ pub(crate) struct Trail {
     said: BTreeMap<String, (u32, String)>,
 }
 
-impl Trail {
+impl AttemptLog {
     pub(crate) fn new(effect: bool) -> Self {
         Self {
             effect,
@@ -114,25 +113,25 @@ mod tests {
             ("a read has no effect", false, &[Some(true), None], NotExecuted),
         ];
         for (name, effect, attempts, want) in cases {
-            let mut trail = Trail::new(*effect);
+            let mut attempt_log = AttemptLog::new(*effect);
             for attempt in *attempts {
-                trail.departed();
+                attempt_log.departed();
                 if let Some(may_be_executed) = attempt {
-                    trail.failed("a:1", "no".to_owned(), *may_be_executed);
+                    attempt_log.failed("a:1", "no".to_owned(), *may_be_executed);
                 }
             }
-            assert_eq!(trail.outcome(), *want, "{name}");
+            assert_eq!(attempt_log.outcome(), *want, "{name}");
         }
     }
 
     #[test]
     fn the_message_says_who_was_asked_and_what_they_said() {
-        let mut trail = Trail::new(true);
+        let mut attempt_log = AttemptLog::new(true);
         for words in ["first", "connection refused"] {
-            trail.departed();
-            trail.failed("a:1", words.to_owned(), false);
+            attempt_log.departed();
+            attempt_log.failed("a:1", words.to_owned(), false);
         }
-        let error = trail.given_up(
+        let error = attempt_log.given_up(
             "CreateDatabase",
             Duration::from_secs(10),
             "b:2 has not responded yet",
@@ -143,8 +142,8 @@ mod tests {
              refused; now b:2 has not responded yet; nothing was executed"
         );
         for address in 0..1000 {
-            trail.failed(&address.to_string(), String::new(), true);
+            attempt_log.failed(&address.to_string(), String::new(), true);
         }
-        assert_eq!(trail.said.len(), ADDRESSES_MAX);
+        assert_eq!(attempt_log.said.len(), ADDRESSES_MAX);
     }
 }

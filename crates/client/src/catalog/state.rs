@@ -1,17 +1,17 @@
-//! How far the catalog has come: a pure value between the watch and those who look something up.
+//! The contents of the catalog cache, and their revision.
 //!
-//! Promises: what can be looked up is the state of one revision, whole, and never of an earlier one than before. While the state is
-//! delivered anew, the old one stays. Left out on purpose: streams and clocks.
+//! Lookups see one complete revision, which never decreases. While the full state is delivered again, the old
+//! contents stay visible.
 
 use tokio::time::Instant;
 
-use super::book::Book;
+use super::lookup::CatalogLookup;
 use crate::watch::WatchItem;
 
-/// See the module.
+/// The cached catalog at one revision.
 #[derive(Debug, Default)]
-pub(super) struct Known {
-    pub(super) book: Book,
+pub(super) struct CacheState {
+    pub(super) lookup: CatalogLookup,
     /// Its revision; `None` before there was a first whole state: then the book is not to be read.
     pub(super) revision: Option<u64>,
     /// Everything that had changed by then is in the book.
@@ -19,10 +19,10 @@ pub(super) struct Known {
     /// Why nothing new comes, when that is known.
     pub(super) trouble: Option<String>,
     /// The state that is being delivered, until it is whole and not older than the book.
-    anew: Option<Book>,
+    anew: Option<CatalogLookup>,
 }
 
-impl Known {
+impl CacheState {
     /// Takes what was heard up to `revision`, which is `None` while a state is under way.
     pub(super) fn take(
         &mut self,
@@ -34,16 +34,16 @@ impl Known {
         for item in items {
             match item {
                 WatchItem::Events { events, .. } => {
-                    self.anew.as_mut().unwrap_or(&mut self.book).take(events);
+                    self.anew.as_mut().unwrap_or(&mut self.lookup).take(events);
                 }
-                WatchItem::Reset => self.anew = Some(Book::default()),
+                WatchItem::Reset => self.anew = Some(CatalogLookup::default()),
                 // The revision says the first; the second is for watches that end by it.
                 WatchItem::Synced { .. } | WatchItem::Compacted { .. } => {}
             }
         }
         if revision.is_some() && revision >= self.revision {
-            if let Some(book) = self.anew.take() {
-                self.book = book;
+            if let Some(lookup) = self.anew.take() {
+                self.lookup = lookup;
             }
             self.revision = revision;
             self.completed(complete_at);
@@ -106,10 +106,10 @@ mod tests {
             ),
             ("it goes on", vec![collection(4)], Some(9), Some(9), &[2, 4]),
         ];
-        let mut known = Known::default();
+        let mut known = CacheState::default();
         for (name, heard, up_to, revision, want) in steps {
             known.take(heard.into_iter(), up_to, None);
-            let is_there = |id: &u64| known.revision.is_some() && known.book.get(*id).is_some();
+            let is_there = |id: &u64| known.revision.is_some() && known.lookup.get(*id).is_some();
             let there: Vec<u64> = (1..=4).filter(is_there).collect();
             assert_eq!((known.revision, &there[..]), (revision, want), "{name}");
         }

@@ -1,25 +1,21 @@
-//! What is believed about the group, given what its replicas said: a pure state machine.
+//! Derives the leader and the addresses to connect to from the replicas' reports, as a pure state machine.
 //!
-//! Promises:
-//! - The leader that is believed is the one with the highest rank (term, then node id) that anybody ever named.
-//!   A replica that knows of no leader, or of an older one, changes nothing.
-//! - It is not believed any more once the connection to it broke, or once it says itself that it does not lead.
-//!   Only its own word, or a higher rank, ends that doubt: the other replicas may not have noticed yet.
-//! - The first cluster that answers is the only one ever listened to. Seeds of two clusters cannot be mixed up.
-//! - Seeds are dialled until the members' own addresses answer, and again when none of these does any more.
-//!
-//! Left out on purpose: connections, time, retries. Observations come in, addresses to dial and a leader come out.
+//! - The cached leader is the one with the highest rank (term, then node id) in any report.
+//! - It is in doubt once its connection breaks or it reports that it does not lead. Only its own report or a
+//!   higher rank ends the doubt, because other replicas may not have noticed yet.
+//! - Only the first cluster that responds is accepted, so seeds of two clusters cannot be mixed.
+//! - Seeds are dialled until the members' own addresses respond, and again when none does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::v1;
 use quorate_types::{ClusterId, NodeId, Term};
 
-use super::answer::{Heard, Leader, MEMBERS_MAX};
+use super::report::{Leader, MEMBERS_MAX, ReplicaReport};
 
-/// See the module.
+/// The cached leader, the members and the state of each address.
 #[derive(Debug)]
-pub(super) struct Beliefs {
+pub(super) struct LeaderTracker {
     seeds: BTreeSet<String>,
     cluster: Option<ClusterId>,
     links: BTreeMap<String, Link>,
@@ -43,7 +39,7 @@ struct Link {
     retired: bool,
 }
 
-impl Beliefs {
+impl LeaderTracker {
     pub(super) fn new(seeds: impl IntoIterator<Item = String>) -> Self {
         Self {
             seeds: seeds.into_iter().collect(),
@@ -59,7 +55,7 @@ impl Beliefs {
     }
 
     /// A replica answered at `address`. False when nothing of it can be used; [`Self::describe`] then says why.
-    pub(super) fn answered(&mut self, address: &str, heard: Heard) -> bool {
+    pub(super) fn answered(&mut self, address: &str, heard: ReplicaReport) -> bool {
         let trouble = match (self.cluster, heard.cluster) {
             (_, None) => Some("has not joined a cluster yet".to_owned()),
             (Some(ours), Some(theirs)) if ours != theirs => Some(format!(
@@ -213,7 +209,7 @@ impl Beliefs {
         }
     }
 
-    fn learn_members(&mut self, heard: &Heard) {
+    fn learn_members(&mut self, heard: &ReplicaReport) {
         let leads = heard
             .leader
             .as_ref()
@@ -225,7 +221,7 @@ impl Beliefs {
         self.members.clone_from(&heard.members);
     }
 
-    fn learn_leader(&mut self, heard: &Heard) {
+    fn learn_leader(&mut self, heard: &ReplicaReport) {
         if let Some(leader) = &heard.leader {
             self.claimed(leader.clone(), Some(heard.node));
         }
@@ -295,5 +291,5 @@ impl Beliefs {
 const _: () = assert!(MEMBERS_MAX >= 5);
 
 #[cfg(test)]
-#[path = "belief_tests.rs"]
+#[path = "tracker_tests.rs"]
 mod tests;

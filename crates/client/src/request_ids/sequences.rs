@@ -1,18 +1,18 @@
-//! The numbers of one client's writes: which are open, and up to where all are settled.
+//! Tracks which sequence numbers of a client's writes are still open.
 //!
-//! Promises: a number is given once; the floor is above a number only when that number is settled, which means that
-//! nobody will ever send it again; floor and numbers only grow. Left out on purpose: who waits for a number.
+//! Each number is issued once. The floor passes a number only when it is settled, which means that it will
+//! never be sent again.
 
 use std::collections::BTreeSet;
 
-/// See the module.
+/// The next sequence number, and the unsettled ones.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct SequenceTracker {
     next: u64,
     open: BTreeSet<u64>,
 }
 
-impl Ledger {
+impl SequenceTracker {
     pub(super) fn new() -> Self {
         Self {
             next: 1,
@@ -57,16 +57,16 @@ mod tests {
             ("a number never given", 1, &[(9, 1, 0), (1, 2, 1)]),
         ];
         for (name, taken, steps) in cases {
-            let mut ledger = Ledger::new();
-            assert_eq!(ledger.floor(), 1, "{name}");
+            let mut sequences = SequenceTracker::new();
+            assert_eq!(sequences.floor(), 1, "{name}");
             for want in 1..=*taken {
-                assert_eq!(ledger.take(), want, "{name}");
+                assert_eq!(sequences.take(), want, "{name}");
             }
             for (settled, floor, rise) in *steps {
-                assert_eq!(ledger.settle(*settled), *rise, "{name}: rise after {settled}");
-                assert_eq!(ledger.floor(), *floor, "{name}: floor after {settled}");
+                assert_eq!(sequences.settle(*settled), *rise, "{name}: rise after {settled}");
+                assert_eq!(sequences.floor(), *floor, "{name}: floor after {settled}");
             }
-            assert_eq!(ledger.take(), taken + 1, "{name}: numbers are never reused");
+            assert_eq!(sequences.take(), taken + 1, "{name}: numbers are never reused");
         }
     }
 }

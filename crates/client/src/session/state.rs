@@ -1,8 +1,7 @@
-//! The course of a session as its worker sees it: a pure state machine.
+//! The states of a session and the timing of its keepalives, as a pure state machine.
 //!
-//! Promises: [`Life::confirmed_until`] is a moment before which the cluster does not let the session expire for want
-//! of keep-alives. It counts from when an answered keep-alive was *sent*, because the cluster's clock for it started
-//! later than that. Left out on purpose: the stream, and waiting.
+//! [`SessionTracker::confirmed_until`] counts from when an acknowledged keepalive was *sent*, because the
+//! cluster restarted its timer later than that.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,9 +27,9 @@ pub enum SessionState {
     Closed,
 }
 
-/// See the module.
+/// The state of a session, and its keepalives in flight.
 #[derive(Debug)]
-pub(super) struct Life {
+pub(super) struct SessionTracker {
     state: SessionState,
     ttl: Duration,
     /// When the keep-alives were sent that are not answered yet, oldest first.
@@ -45,7 +44,7 @@ pub(super) struct Life {
 /// hundreds of sessions wakes both ends less often.
 const MOMENTS_PER_TTL: u32 = 30;
 
-impl Life {
+impl SessionTracker {
     pub(super) fn new(now: Instant, origin: Instant) -> Self {
         Self {
             state: SessionState::Connecting,
@@ -242,33 +241,36 @@ mod tests {
             ),
         ];
         for (name, steps, state, confirmed) in cases {
-            let mut life = Life::new(start, start);
+            let mut tracker = SessionTracker::new(start, start);
             for (at, step) in *steps {
                 match step {
-                    Opened => life.opened(second(*at), TTL),
-                    Sent => life.sent(second(*at)),
-                    Kept => life.kept(TTL),
-                    Lost => life.lost(second(*at)),
-                    Fenced => life.fenced(),
-                    Closed => life.closed(),
+                    Opened => tracker.opened(second(*at), TTL),
+                    Sent => tracker.sent(second(*at)),
+                    Kept => tracker.kept(TTL),
+                    Lost => tracker.lost(second(*at)),
+                    Fenced => tracker.fenced(),
+                    Closed => tracker.closed(),
                 }
             }
-            assert_eq!(life.state(), *state, "{name}");
-            assert_eq!(life.confirmed_until(), second(*confirmed), "{name}");
+            assert_eq!(tracker.state(), *state, "{name}");
+            assert_eq!(tracker.confirmed_until(), second(*confirmed), "{name}");
         }
     }
 
     #[test]
     fn keep_alives_every_third_and_patience_for_two() {
         let start = Instant::now();
-        let mut life = Life::new(start, start);
-        life.opened(start, TTL);
-        assert_eq!((life.due(), life.overdue()), (start + TTL / 3, None));
-        life.sent(start + TTL / 3);
-        life.sent(start + TTL * 2 / 3);
-        assert_eq!((life.due(), life.overdue()), (start + TTL, Some(start + TTL)));
-        life.kept(TTL);
-        assert_eq!(life.overdue(), Some(start + TTL * 4 / 3));
+        let mut tracker = SessionTracker::new(start, start);
+        tracker.opened(start, TTL);
+        assert_eq!((tracker.due(), tracker.overdue()), (start + TTL / 3, None));
+        tracker.sent(start + TTL / 3);
+        tracker.sent(start + TTL * 2 / 3);
+        assert_eq!(
+            (tracker.due(), tracker.overdue()),
+            (start + TTL, Some(start + TTL))
+        );
+        tracker.kept(TTL);
+        assert_eq!(tracker.overdue(), Some(start + TTL * 4 / 3));
     }
 
     #[test]
@@ -278,14 +280,14 @@ mod tests {
             (Duration::ZERO, Duration::from_secs(1)),
             (Duration::MAX, Duration::from_secs(86_400)),
         ] {
-            let mut life = Life::new(start, start);
-            life.opened(start, granted);
+            let mut tracker = SessionTracker::new(start, start);
+            tracker.opened(start, granted);
             // A third of it, in whole moments.
             let due = start + want / MOMENTS_PER_TTL * (MOMENTS_PER_TTL / 3);
-            assert_eq!((life.due(), life.confirmed_until()), (due, start + want));
-            life.sent(start);
-            life.kept(granted);
-            assert_eq!(life.confirmed_until(), start + want);
+            assert_eq!((tracker.due(), tracker.confirmed_until()), (due, start + want));
+            tracker.sent(start);
+            tracker.kept(granted);
+            assert_eq!(tracker.confirmed_until(), start + want);
         }
     }
 

@@ -1,9 +1,8 @@
 //! The task that keeps one session alive.
 //!
-//! Promises: keep-alives every third of the ttl on tokio's clock; after the loss of the stream, the same session is
-//! resumed at whoever leads, again and again, until the cluster says that it is over. A stream on which keep-alives
-//! stay unanswered for two thirds of the ttl counts as lost. Left out on purpose: what the states mean; see
-//! [`super::life`].
+//! It sends a keepalive every third of the TTL. A stream counts as lost when it breaks, or has no response for
+//! two thirds of the TTL. The task then resumes the session at the current leader, until the cluster reports
+//! that the session has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +15,17 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::attach::{Attached, Attempt, Ending, attach, ending, request};
-use super::life::{Life, SessionState, moving_delay, resume_delay};
-use crate::call::{Flown, Router, Target, Verdict};
+use super::state::{SessionState, SessionTracker, moving_delay, resume_delay};
+use crate::assignments::SharedAssignments;
+use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
 use crate::topology::Leader;
-use crate::worker::Desk;
 
 /// Asks the keeper to close the session; answered when the cluster has closed it.
 pub(super) type Close = oneshot::Sender<()>;
 
-/// See the module.
-pub(super) struct Keeper {
+/// Renews one session, and resumes it when its stream is lost.
+pub(super) struct KeepaliveTask {
     pub(super) core: Arc<Core>,
     pub(super) worker: v1::Worker,
     pub(super) id: u64,
@@ -34,13 +33,13 @@ pub(super) struct Keeper {
     pub(super) ttl: Duration,
     /// In what time all sessions are to come back when another replica leads; zero when the cluster did not say.
     pub(super) resume_within: Duration,
-    pub(super) life: Life,
+    pub(super) tracker: SessionTracker,
     pub(super) states: watch::Sender<SessionState>,
     pub(super) confirmed: watch::Sender<Instant>,
     pub(super) control: mpsc::Receiver<Close>,
     pub(super) closing: Option<Close>,
     /// Absent when the session takes no work.
-    pub(super) desk: Option<Arc<Desk>>,
+    pub(super) assignments: Option<Arc<SharedAssignments>>,
 }
 
 /// How often the session was tried with the present leader: a new one is not made to wait for what others failed.
@@ -80,7 +79,7 @@ enum End {
     Abandoned,
 }
 
-impl Keeper {
+impl KeepaliveTask {
     /// Runs until the session is over, the handle is gone or the client is closed.
     pub(super) async fn run(mut self, attached: Box<Attached>) {
         let mut router = Router::new(&self.core.topology, Target::Leader).without_hurry();
@@ -90,10 +89,10 @@ impl Keeper {
             let route = attached.route.clone();
             let reign = reign(&self.core);
             let attended = Box::pin(self.attend(&mut attached));
-            let end = match router.fly(&route, attended).await {
-                Flown::Landed(end) => end,
-                Flown::Overtaken => End::Lost("the leader changed".to_owned()),
-                Flown::Closed => End::Abandoned,
+            let end = match router.run_attempt(&route, attended).await {
+                AttemptResult::Completed(end) => end,
+                AttemptResult::Superseded => End::Lost("the leader changed".to_owned()),
+                AttemptResult::Closed => End::Abandoned,
             };
             match end {
                 End::Lost(why) => {
@@ -104,7 +103,7 @@ impl Keeper {
                 End::Fenced => return self.fenced(),
                 End::Closed | End::Abandoned => return self.closed(),
             }
-            self.life.lost(Instant::now());
+            self.tracker.lost(Instant::now());
             self.publish();
             // The old stream is kept until there is another: to a leader that is only slow, its end would be that of the worker.
             next = Box::pin(self.resume(&mut router, reign)).await;
@@ -116,9 +115,9 @@ impl Keeper {
     async fn attend(&mut self, stream: &mut Attached) -> End {
         let mut asked_to_close = false;
         self.resume_within = Duration::from_millis(stream.opened.resume_within_ms);
-        let desk = self.desk.clone();
-        if let Some(desk) = &desk {
-            desk.attached();
+        let assignments = self.assignments.clone();
+        if let Some(assignments) = &assignments {
+            assignments.attached();
         }
         loop {
             if self.closing.is_some() && !asked_to_close {
@@ -128,13 +127,13 @@ impl Keeper {
                     return End::Lost("the stream no longer accepts requests".to_owned());
                 }
             }
-            let overdue = self.life.overdue();
+            let overdue = self.tracker.overdue();
             tokio::select! {
                 biased;
                 answer = stream.answers.message() => match answer {
                     Ok(Some(v1::AttachResponse { kind: Some(kind) })) => match kind {
                         attach_response::Kind::KeptAlive(kept) => {
-                            self.life.kept(Duration::from_millis(kept.ttl_ms));
+                            self.tracker.kept(Duration::from_millis(kept.ttl_ms));
                             self.resume_within = Duration::from_millis(kept.resume_within_ms);
                             self.publish();
                         }
@@ -143,33 +142,33 @@ impl Keeper {
                             Ending::Fenced => End::Fenced,
                             Ending::Moved(hint) => End::Moved(hint),
                         },
-                        attach_response::Kind::Assignments(told) => if let Some(desk) = &desk {
-                            desk.told(told);
+                        attach_response::Kind::Assignments(told) => if let Some(assignments) = &assignments {
+                            assignments.told(told);
                         },
-                        attach_response::Kind::Reported(reported) => if let Some(desk) = &desk {
-                            desk.answered(&reported);
+                        attach_response::Kind::Reported(reported) => if let Some(assignments) = &assignments {
+                            assignments.answered(&reported);
                         },
                         // Opened twice: no harm in it.
                         attach_response::Kind::Opened(_) => {}
                     },
                     Ok(_) => return End::Lost("the server closed the stream".to_owned()),
-                    Err(status) => return match Verdict::of(&status) {
-                        Verdict::Redirected(hint) => End::Moved(hint),
-                        _ => End::Lost(crate::call::words(&status)),
+                    Err(status) => return match Failure::of(&status) {
+                        Failure::Redirected(hint) => End::Moved(hint),
+                        _ => End::Lost(crate::status_text::describe_status(&status)),
                     },
                 },
                 close = self.control.recv(), if self.closing.is_none() => match close {
                     Some(close) => self.closing = Some(close),
                     None => return End::Abandoned,
                 },
-                () = sleep_until(self.life.due()) => {
+                () = sleep_until(self.tracker.due()) => {
                     let keep_alive = request(attach_request::Kind::KeepAlive(v1::KeepAlive {}));
                     if stream.requests.try_send(keep_alive).is_err() {
                         return End::Lost("the stream no longer accepts requests".to_owned());
                     }
-                    self.life.sent(Instant::now());
+                    self.tracker.sent(Instant::now());
                 }
-                word = word(desk.as_deref()) => if stream.requests.try_send(request(word)).is_err() {
+                word = word(assignments.as_deref()) => if stream.requests.try_send(request(word)).is_err() {
                     return End::Lost("the stream no longer accepts requests".to_owned());
                 },
                 () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
@@ -189,7 +188,7 @@ impl Keeper {
             };
             match attempt {
                 Attempt::Attached(attached) if self.is_ours(&attached.opened) => {
-                    self.life
+                    self.tracker
                         .opened(attached.sent, Duration::from_millis(attached.opened.ttl_ms));
                     self.publish();
                     return Some(attached);
@@ -231,7 +230,7 @@ impl Keeper {
             ttl_ms: millis(self.ttl),
             session_id: self.id,
             epoch: self.epoch,
-            takes_work: self.desk.as_ref().map(|desk| desk.takes()),
+            takes_work: self.assignments.as_ref().map(|assignments| assignments.takes()),
         };
         let (core, ttl, within) = (Arc::clone(&self.core), self.ttl, self.resume_within);
         let attempt = async {
@@ -262,12 +261,12 @@ impl Keeper {
     }
 
     fn fenced(&mut self) {
-        self.life.fenced();
+        self.tracker.fenced();
         self.publish();
     }
 
     fn closed(&mut self) {
-        self.life.closed();
+        self.tracker.closed();
         self.publish();
         if let Some(close) = self.closing.take() {
             // Whoever asked may have gone.
@@ -276,19 +275,19 @@ impl Keeper {
     }
 
     fn publish(&self) {
-        self.confirmed.send_replace(self.life.confirmed_until());
+        self.confirmed.send_replace(self.tracker.confirmed_until());
         self.states.send_if_modified(|state| {
-            let modified = *state != self.life.state();
-            *state = self.life.state();
+            let modified = *state != self.tracker.state();
+            *state = self.tracker.state();
             modified
         });
     }
 }
 
 /// What the worker has to say of its work; never anything of one that takes none.
-async fn word(desk: Option<&Desk>) -> attach_request::Kind {
-    match desk {
-        Some(desk) => desk.word().await,
+async fn word(assignments: Option<&SharedAssignments>) -> attach_request::Kind {
+    match assignments {
+        Some(assignments) => assignments.word().await,
         None => std::future::pending().await,
     }
 }

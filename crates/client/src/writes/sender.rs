@@ -1,8 +1,7 @@
-//! The task behind a write stream: holds a stream to whoever leads, and sends again what was not answered.
+//! The task that keeps a write stream open to the leader.
 //!
-//! Promises: a write leaves at once on the stream that is open; after a change of leader all unanswered writes leave
-//! again, with their request ids and in their order, on one new stream. Left out on purpose: what an answer means;
-//! whoever waits for it decides, except that a redirect ends the stream for all.
+//! After a leader change, it sends all writes in flight again on a new stream, in order and with the same
+//! request ids. A redirect ends the stream; every other response goes to the caller.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,24 +13,23 @@ use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::UNANSWERED_MAX;
-use super::unanswered::Unanswered;
-use crate::call::{Flown, Router, Target, Verdict};
+use super::in_flight::{IN_FLIGHT_MAX, InFlightWrites};
+use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
 use crate::error::Outcome;
-use crate::numbered::renumbered;
-use crate::once::Number;
+use crate::request_ids::RequestIdGuard;
 use crate::topology::{LATE_AFTER, Route};
-use crate::wire::{ANSWER_BYTES_MAX, Wire};
+use crate::transport::{RESPONSE_BYTES_MAX, Transport};
+use crate::write_request::renumbered;
 
-/// A write and all that belongs to it.
+/// A write with its request id and its slot in the stream.
 #[derive(Debug)]
-pub(super) struct Order {
+pub(super) struct QueuedWrite {
     pub(super) write: v1::write_request::Write,
-    pub(super) number: Number,
+    pub(super) number: RequestIdGuard,
     /// How many numbers it has had.
     pub(super) numbers: u32,
-    pub(super) fate: Arc<Fate>,
+    pub(super) deliveries: Arc<DeliveryCount>,
     /// Its place among the unanswered, free again when the order is dropped.
     pub(super) _slot: OwnedSemaphorePermit,
 }
@@ -39,22 +37,22 @@ pub(super) struct Order {
 /// An order that waits for its answer.
 #[derive(Debug)]
 pub(super) struct Submission {
-    pub(super) order: Order,
+    pub(super) order: QueuedWrite,
     pub(super) reply: oneshot::Sender<Reply>,
     pub(super) since: Instant,
 }
 
 /// The order comes back with what was said.
-pub(super) type Reply = (Order, Result<Answer, Status>);
+pub(super) type Reply = (QueuedWrite, Result<Answer, Status>);
 
-/// Whether a write may have been executed: it may, when more copies have left than came back as not executed.
+/// A write may have been executed if more copies were sent than were reported as not executed.
 #[derive(Debug, Default)]
-pub(super) struct Fate {
+pub(super) struct DeliveryCount {
     left: AtomicU32,
     came_back: AtomicU32,
 }
 
-impl Fate {
+impl DeliveryCount {
     pub(super) fn leave(&self) {
         self.left.fetch_add(1, Ordering::AcqRel);
     }
@@ -78,11 +76,11 @@ impl Fate {
     }
 }
 
-/// See the module.
-pub(super) struct Pump {
+/// Sends the writes of one [`Writes`](crate::Writes) stream.
+pub(super) struct WriteSender {
     core: Arc<Core>,
     submissions: mpsc::Receiver<Submission>,
-    unanswered: Unanswered<Submission>,
+    unanswered: InFlightWrites<Submission>,
     /// The last stream has brought answers.
     went_well: bool,
 }
@@ -97,12 +95,12 @@ enum End {
     Broken(Status),
 }
 
-impl Pump {
+impl WriteSender {
     pub(super) fn new(core: Arc<Core>, submissions: mpsc::Receiver<Submission>) -> Self {
         Self {
             core,
             submissions,
-            unanswered: Unanswered::new(),
+            unanswered: InFlightWrites::new(),
             went_well: false,
         }
     }
@@ -112,18 +110,20 @@ impl Pump {
         let mut router = Router::new(&self.core.topology, Target::Leader).repeatable();
         while let Some(route) = self.next_route(&mut router).await {
             let served = Box::pin(self.serve(&route));
-            let flown = router.fly(&route, served).await;
+            let result = router.run_attempt(&route, served).await;
             if std::mem::take(&mut self.went_well) {
                 router.forgive();
             }
-            match flown {
-                Flown::Landed(End::Unwanted) | Flown::Closed => return,
-                Flown::Landed(End::Refused(status)) => self.refused(&mut router, &route, &status).await,
-                // What became of the writes under way is not known, whatever the status says: they are sent again.
-                Flown::Landed(End::Broken(status)) => {
-                    self.turn_away(Verdict::of(&status), &mut router, &route).await;
+            match result {
+                AttemptResult::Completed(End::Unwanted) | AttemptResult::Closed => return,
+                AttemptResult::Completed(End::Refused(status)) => {
+                    self.refused(&mut router, &route, &status).await
                 }
-                Flown::Overtaken => {}
+                // What became of the writes under way is not known, whatever the status says: they are sent again.
+                AttemptResult::Completed(End::Broken(status)) => {
+                    self.turn_away(Failure::of(&status), &mut router, &route).await;
+                }
+                AttemptResult::Superseded => {}
             }
         }
     }
@@ -154,12 +154,12 @@ impl Pump {
     /// One stream, from its opening to its end.
     async fn serve(&mut self, route: &Route) -> End {
         // As many as can be unanswered: sending never has to wait.
-        let (requests, outgoing) = mpsc::channel(UNANSWERED_MAX);
+        let (requests, outgoing) = mpsc::channel(IN_FLIGHT_MAX);
         for (tag, submission) in self.unanswered.all() {
             send(&requests, tag, submission);
         }
-        let client = v1::writes_client::WritesClient::<Wire>::new(route.wire.clone());
-        let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
+        let client = v1::writes_client::WritesClient::<Transport>::new(route.transport.clone());
+        let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
         let mut answers = match client.write(ReceiverStream::new(outgoing)).await {
             Ok(answers) => answers.into_inner(),
             Err(status) => return End::Refused(status),
@@ -214,10 +214,10 @@ impl Pump {
             None => Err(Status::unknown("a response on the write stream is empty")),
         };
         if let Err(status) = &said
-            && let Verdict::Redirected(_) = Verdict::of(status)
+            && let Failure::Redirected(_) = Failure::of(status)
         {
             if let Some(submission) = self.unanswered.get(tag) {
-                submission.order.fate.come_back();
+                submission.order.deliveries.come_back();
             }
             return Some(End::Broken(status.clone()));
         }
@@ -234,16 +234,16 @@ impl Pump {
 
     /// Decides what to do after a stream was not opened. A replica that says so itself has executed nothing from it.
     async fn refused(&mut self, router: &mut Router, route: &Route, status: &Status) {
-        match Verdict::of(status) {
-            verdict @ (Verdict::Redirected(_) | Verdict::Overloaded { .. }) => {
+        match Failure::of(status) {
+            failure @ (Failure::Redirected(_) | Failure::Overloaded { .. }) => {
                 self.unanswered
                     .all()
-                    .for_each(|(_, submission)| submission.order.fate.come_back());
-                self.turn_away(verdict, router, route).await;
+                    .for_each(|(_, submission)| submission.order.deliveries.come_back());
+                self.turn_away(failure, router, route).await;
             }
-            Verdict::Lost => router.failed(route),
-            Verdict::Foreign(_) if !route.leads => router.failed(route),
-            Verdict::ClientUnknown | Verdict::RequestForgotten | Verdict::Final(_) | Verdict::Foreign(_) => {
+            Failure::Lost => router.failed(route),
+            Failure::Foreign(_) if !route.leads => router.failed(route),
+            Failure::ClientUnknown | Failure::RequestForgotten | Failure::Final(_) | Failure::Foreign(_) => {
                 // It holds for each of the writes, and whoever waits for one judges it.
                 for submission in self.unanswered.take_all() {
                     drop(submission.reply.send((submission.order, Err(status.clone()))));
@@ -252,20 +252,23 @@ impl Pump {
         }
     }
 
-    async fn turn_away(&self, verdict: Verdict, router: &mut Router, route: &Route) {
-        match verdict {
-            Verdict::Redirected(hint) => router.redirected(route, hint, &self.core.topology),
-            Verdict::Overloaded { retry_after } => router.rest(route, retry_after).await,
+    async fn turn_away(&self, failure: Failure, router: &mut Router, route: &Route) {
+        match failure {
+            Failure::Redirected(hint) => router.redirected(route, hint, &self.core.topology),
+            Failure::Overloaded { retry_after } => router.rest(route, retry_after).await,
             _ => router.failed(route),
         }
     }
 }
 
 fn send(requests: &mpsc::Sender<v1::WriteRequest>, tag: u64, submission: &Submission) {
-    let Order {
-        write, number, fate, ..
+    let QueuedWrite {
+        write,
+        number,
+        deliveries,
+        ..
     } = &submission.order;
-    fate.leave();
+    deliveries.leave();
     let write = Some(renumbered(write, number.request_id()));
     // It cannot be full, since all unanswered writes fit; if the stream is gone, the next one sends them again.
     let _ = requests.try_send(v1::WriteRequest { tag, write });

@@ -1,7 +1,7 @@
-//! The task that follows the cluster's changes.
+//! The task that applies watch events to the catalog cache.
 //!
-//! Promises: it goes on at another replica wherever it breaks off, for as long as the client lives. A revision that somebody waits for is
-//! told as soon as the replica has it: the stream is opened anew with that wish, from where it stood.
+//! When a caller waits for a revision, the task reopens the watch with that revision, so that the replica
+//! reports it at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
 use tokio::time::sleep;
 
-use super::known::Known;
+use super::state::CacheState;
 use crate::core::Core;
 use crate::topology::{Topology, closed};
-use crate::watch::{OnCompaction, Watching};
+use crate::watch::{OnCompaction, WatchDriver};
 
 /// All that the catalog is made of. Collections name their aliases.
 const KINDS: [ResourceKind; 7] = [
@@ -29,20 +29,20 @@ const KINDS: [ResourceKind; 7] = [
 /// A pause after a replica has refused the watch: it may be of an older release.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// The catalog of one client.
+/// The catalog cache of one client, shared with the task that updates it.
 #[derive(Debug)]
-pub(crate) struct Following {
-    pub(super) known: watch::Sender<Known>,
+pub(crate) struct CatalogSync {
+    pub(super) known: watch::Sender<CacheState>,
     /// The revision that somebody waits for; the last wish counts.
     wanted: watch::Sender<u64>,
 }
 
-impl Following {
+impl CatalogSync {
     /// Starts the task, which ends with the client.
     pub(crate) fn start(core: &Arc<Core>) -> Self {
         let (known, wanted) = (watch::Sender::default(), watch::Sender::new(0));
         let (topology, wishes) = (Arc::clone(&core.topology), wanted.subscribe());
-        let following = Self {
+        let sync = Self {
             known: known.clone(),
             wanted,
         };
@@ -53,7 +53,7 @@ impl Following {
                 () = closed(&mut views) => {}
             }
         });
-        following
+        sync
     }
 
     /// Wishes to hear as soon as `revision` is reached.
@@ -62,13 +62,13 @@ impl Following {
     }
 }
 
-async fn follow(topology: &Topology, known: &watch::Sender<Known>, mut wanted: watch::Receiver<u64>) {
+async fn follow(topology: &Topology, known: &watch::Sender<CacheState>, mut wanted: watch::Receiver<u64>) {
     let request = v1::WatchRequest {
         with_state: true,
         kinds: KINDS.map(i32::from).to_vec(),
         ..Default::default()
     };
-    let mut watching = Watching::new(topology, request, OnCompaction::Restart);
+    let mut watching = WatchDriver::new(topology, request, OnCompaction::Restart);
     loop {
         let (revision, can_reopen) = (watching.revision(), watching.can_reopen());
         let advanced = tokio::select! {

@@ -1,8 +1,7 @@
-//! One replica's address: a channel, and the topology stream that shows whether it is alive.
+//! The connection to one address, with the topology stream that shows whether the replica is alive.
 //!
-//! Promises: what the replica says reaches the topology as soon as it is read; a connection that broke, never answers
-//! or falls silent is reported and made anew, with a fresh channel each time so that no request waits behind another's
-//! dial. The host name is resolved at each dial. Left out on purpose: judging what is said; see [`super::belief`].
+//! A connection that breaks or falls silent is replaced by a new channel, so no request waits behind another's
+//! connection attempt. The host name is resolved each time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +12,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::Topology;
-use super::answer::Heard;
 use super::backoff::{Backoff, DELAY_MAX};
-use crate::call::words;
-use crate::wire::Wire;
+use super::report::ReplicaReport;
+use crate::status_text::describe_status;
+use crate::transport::Transport;
 
 /// A connection on which nothing came for this long is asked whether it lives. Replicas repeat what they said every four seconds, so
 /// healthy ones are not asked: tens of thousands of connections would keep both ends busy with that.
@@ -56,15 +55,15 @@ async fn attend(
     backoff: &mut Backoff,
     heard: &mut Option<Instant>,
 ) -> String {
-    let patience = backoff.patience();
-    let endpoint = match channel_endpoint(address, patience / 2) {
+    let call_timeout = backoff.call_timeout();
+    let endpoint = match channel_endpoint(address, call_timeout / 2) {
         Ok(endpoint) => endpoint.http2_keep_alive_interval(PING_AFTER),
         Err(error) => return format!("is not a valid address ({error})"),
     };
     let mishap = Mishap::default();
     let channel = connect_lazy_noting(&endpoint, Arc::clone(network), &mishap);
-    let wire = Wire::new(channel, topology.login.clone());
-    let mut client = v1::cluster_client::ClusterClient::new(wire.clone());
+    let transport = Transport::new(channel, topology.login.clone());
+    let mut client = v1::cluster_client::ClusterClient::new(transport.clone());
     let link = topology.next_link();
     let opening = async {
         let mut stream = client
@@ -75,18 +74,18 @@ async fn attend(
         Ok::<_, Status>((stream, first))
     };
     let began = Instant::now();
-    let (mut stream, mut message) = match timeout(patience, opening).await {
+    let (mut stream, mut message) = match timeout(call_timeout, opening).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(status)) => {
             // Nobody accepted for so long.
-            if began.elapsed() >= patience / 2 {
+            if began.elapsed() >= call_timeout / 2 {
                 backoff.heard_nothing();
             }
-            return mishap.explain(words(&status));
+            return mishap.explain(describe_status(&status));
         }
         Err(_) => {
             backoff.heard_nothing();
-            return format!("no response within {patience:?}");
+            return format!("no response within {call_timeout:?}");
         }
     };
     *heard = Some(Instant::now());
@@ -94,10 +93,10 @@ async fn attend(
         let Some(said) = message else {
             return "closed the topology stream".to_owned();
         };
-        topology.answered(address, link, &wire, Heard::read(said));
+        topology.answered(address, link, &transport, ReplicaReport::read(said));
         message = match timeout(SILENCE_MAX, stream.message()).await {
             Ok(Ok(message)) => message,
-            Ok(Err(status)) => return mishap.explain(words(&status)),
+            Ok(Err(status)) => return mishap.explain(describe_status(&status)),
             Err(_) => return format!("sent nothing for {SILENCE_MAX:?}"),
         };
     }

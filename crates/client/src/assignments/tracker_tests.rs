@@ -9,7 +9,7 @@ enum Step {
     Gone,
     /// A whole list without the work.
     Empty,
-    Did(Done),
+    Did(ActionResult),
     Answered,
     Reattached,
     Lost,
@@ -43,16 +43,16 @@ fn assignment(generation: u32, release: bool) -> v1::Assignment {
 }
 
 /// Everything that the worker does and says after a step, in words.
-fn moves(ledger: &mut Ledger) -> Vec<String> {
+fn moves(tracker: &mut AssignmentTracker) -> Vec<String> {
     let mut moves = Vec::new();
-    while let Some(deed) = ledger.deed(true, true) {
-        moves.push(match deed {
-            Deed::Take(told) => format!("take {}", told.generation),
-            Deed::Interrupt(_) => "interrupt".to_owned(),
-            Deed::Leave(_) => "leave".to_owned(),
+    while let Some(action) = tracker.action(true, true) {
+        moves.push(match action {
+            Action::Take(told) => format!("take {}", told.generation),
+            Action::Interrupt(_) => "interrupt".to_owned(),
+            Action::Leave(_) => "leave".to_owned(),
         });
     }
-    while let Some(word) = ledger.word() {
+    while let Some(word) = tracker.word() {
         let Asked::Report(report) = word else {
             moves.push("say drain".to_owned());
             continue;
@@ -74,8 +74,8 @@ fn moves(ledger: &mut Ledger) -> Vec<String> {
 #[test]
 fn a_worker_follows_the_last_word() {
     use Step::{Answered, Did, Empty, Gone, Lost, Reattached, Told};
-    let taken = |generation| Did(Done::Taken { generation });
-    let failed = || Did(Done::Failed("no room".to_owned()));
+    let taken = |generation| Did(ActionResult::Taken { generation });
+    let failed = || Did(ActionResult::Failed("no room".to_owned()));
     let cases: Vec<(&str, Vec<(Step, &str)>, usize)> = vec![
         (
             "taken, changed, let go",
@@ -87,7 +87,7 @@ fn a_worker_follows_the_last_word() {
                 (taken(1), "say held 1"),
                 (Answered, ""),
                 (Told(1, true), "leave"),
-                (Did(Done::Left), "say released"),
+                (Did(ActionResult::Left), "say released"),
                 (Answered, ""),
             ],
             0,
@@ -116,8 +116,8 @@ fn a_worker_follows_the_last_word() {
             vec![
                 (Told(0, false), "take 0"),
                 (Told(0, true), "interrupt"),
-                (Did(Done::Interrupted), "leave"),
-                (Did(Done::Left), "say released"),
+                (Did(ActionResult::Interrupted), "leave"),
+                (Did(ActionResult::Left), "say released"),
             ],
             1,
         ),
@@ -127,11 +127,11 @@ fn a_worker_follows_the_last_word() {
                 (Told(0, false), "take 0"),
                 (Told(0, true), "interrupt"),
                 (Told(0, false), ""),
-                (Did(Done::Interrupted), "take 0"),
+                (Did(ActionResult::Interrupted), "take 0"),
                 (Told(0, true), "interrupt"),
-                (Did(Done::Interrupted), "leave"),
+                (Did(ActionResult::Interrupted), "leave"),
                 (Told(0, false), ""),
-                (Did(Done::Left), "take 0"),
+                (Did(ActionResult::Left), "take 0"),
             ],
             1,
         ),
@@ -157,7 +157,7 @@ fn a_worker_follows_the_last_word() {
                 (Told(0, false), "take 0"),
                 (taken(0), "say held 0"),
                 (Gone, "leave"),
-                (Did(Done::Left), ""),
+                (Did(ActionResult::Left), ""),
             ],
             0,
         ),
@@ -166,8 +166,8 @@ fn a_worker_follows_the_last_word() {
             vec![
                 (Told(0, false), "take 0"),
                 (Empty, "interrupt"),
-                (Did(Done::Interrupted), "leave"),
-                (Did(Done::Left), ""),
+                (Did(ActionResult::Interrupted), "leave"),
+                (Did(ActionResult::Left), ""),
             ],
             0,
         ),
@@ -201,35 +201,35 @@ fn a_worker_follows_the_last_word() {
             "built",
             vec![
                 (Told(0, false), "take 0"),
-                (Did(Done::Built(v1::BuiltIndex::default())), "say built"),
+                (Did(ActionResult::Built(v1::BuiltIndex::default())), "say built"),
                 (Answered, ""),
             ],
             0,
         ),
     ];
     for (name, steps, left) in cases {
-        let mut ledger = Ledger::default();
+        let mut tracker = AssignmentTracker::default();
         for (number, (step, want)) in steps.into_iter().enumerate() {
             match step {
                 Told(generation, release) => {
-                    ledger.told(told(vec![assignment(generation, release)], vec![], false));
+                    tracker.told(told(vec![assignment(generation, release)], vec![], false));
                 }
-                Gone => ledger.told(told(vec![], vec![work()], false)),
-                Empty => ledger.told(told(vec![], vec![], true)),
-                Did(done) => ledger.done(key(&work()), done),
+                Gone => tracker.told(told(vec![], vec![work()], false)),
+                Empty => tracker.told(told(vec![], vec![], true)),
+                Did(done) => tracker.done(key(&work()), done),
                 Answered => {
-                    let number = ledger.last_number;
-                    ledger.answered(&v1::WorkReported {
+                    let number = tracker.last_number;
+                    tracker.answered(&v1::WorkReported {
                         number,
                         stale: vec![],
                     });
                 }
-                Reattached => ledger.attached(),
-                Lost => assert!(ledger.lost(key(&work()), "gone wrong".to_owned())),
+                Reattached => tracker.attached(),
+                Lost => assert!(tracker.lost(key(&work()), "gone wrong".to_owned())),
             }
-            assert_eq!(moves(&mut ledger).join(","), want, "{name}, step {number}");
+            assert_eq!(moves(&mut tracker).join(","), want, "{name}, step {number}");
         }
-        assert_eq!(ledger.len(), left, "{name}");
+        assert_eq!(tracker.len(), left, "{name}");
     }
 }
 
@@ -242,48 +242,48 @@ fn a_list_in_parts_ends_with_its_revision() {
         }),
         ..Default::default()
     };
-    let mut ledger = Ledger::default();
-    ledger.told(told(vec![channel(1), channel(2)], vec![], true));
-    assert_eq!((ledger.len(), ledger.takes().revision), (2, 5));
+    let mut tracker = AssignmentTracker::default();
+    tracker.told(told(vec![channel(1), channel(2)], vec![], true));
+    assert_eq!((tracker.len(), tracker.takes().revision), (2, 5));
     let part = |anew, collection_id, revision| v1::Assignments {
         revision,
         ..told(vec![channel(collection_id)], vec![], anew)
     };
-    ledger.told(part(true, 2, 0));
-    assert_eq!((ledger.len(), ledger.takes().revision), (2, 5), "more follows");
-    ledger.told(part(false, 3, 9));
-    assert_eq!((ledger.len(), ledger.takes().revision), (2, 9), "1 is gone");
+    tracker.told(part(true, 2, 0));
+    assert_eq!((tracker.len(), tracker.takes().revision), (2, 5), "more follows");
+    tracker.told(part(false, 3, 9));
+    assert_eq!((tracker.len(), tracker.takes().revision), (2, 9), "1 is gone");
 }
 
 #[test]
 fn emptying_is_asked_for_once_a_stream_until_it_is_so() {
-    let mut ledger = Ledger::default();
-    ledger.drain();
-    assert_eq!(moves(&mut ledger), ["say drain"]);
-    ledger.attached();
-    assert_eq!(moves(&mut ledger), ["say drain"]);
+    let mut tracker = AssignmentTracker::default();
+    tracker.drain();
+    assert_eq!(moves(&mut tracker), ["say drain"]);
+    tracker.attached();
+    assert_eq!(moves(&mut tracker), ["say drain"]);
     let mut drained = told(vec![], vec![], false);
     drained.draining = true;
-    ledger.told(drained);
-    ledger.attached();
-    assert_eq!(moves(&mut ledger), [""; 0]);
-    assert!(ledger.is_draining());
+    tracker.told(drained);
+    tracker.attached();
+    assert_eq!(moves(&mut tracker), [""; 0]);
+    assert!(tracker.is_draining());
 }
 
 #[test]
 fn hands_bound_what_is_begun() {
-    let mut ledger = Ledger::default();
-    ledger.told(told(vec![assignment(0, false)], vec![], false));
-    assert_eq!(ledger.deed(false, true), None);
-    assert!(matches!(ledger.deed(true, false), Some(Deed::Take(_))));
-    ledger.told(told(vec![assignment(0, true)], vec![], false));
+    let mut tracker = AssignmentTracker::default();
+    tracker.told(told(vec![assignment(0, false)], vec![], false));
+    assert_eq!(tracker.action(false, true), None);
+    assert!(matches!(tracker.action(true, false), Some(Action::Take(_))));
+    tracker.told(told(vec![assignment(0, true)], vec![], false));
     assert!(
-        matches!(ledger.deed(false, false), Some(Deed::Interrupt(_))),
+        matches!(tracker.action(false, false), Some(Action::Interrupt(_))),
         "at once"
     );
-    ledger.done(key(&work()), Done::Interrupted);
-    assert_eq!(ledger.deed(true, false), None);
-    assert!(matches!(ledger.deed(true, true), Some(Deed::Leave(_))));
+    tracker.done(key(&work()), ActionResult::Interrupted);
+    assert_eq!(tracker.action(true, false), None);
+    assert!(matches!(tracker.action(true, true), Some(Action::Leave(_))));
 }
 
 #[test]
@@ -306,23 +306,23 @@ fn a_shard_is_taken_with_its_whole_view_which_is_said_to_be_seen() {
         segments: vec![segment(id)],
         ..Default::default()
     };
-    let mut ledger = Ledger::default();
-    ledger.told(v1::Assignments {
+    let mut tracker = AssignmentTracker::default();
+    tracker.told(v1::Assignments {
         assignments: vec![given.clone()],
         shards: vec![view(true, 1)],
         ..Default::default()
     });
-    assert_eq!(ledger.deed(true, true), None, "there is more");
-    ledger.told(v1::Assignments {
+    assert_eq!(tracker.action(true, true), None, "there is more");
+    tracker.told(v1::Assignments {
         shards: vec![view(false, 2)],
         revision: 5,
         view: 7,
         ..Default::default()
     });
-    assert_eq!(ledger.deed(true, true), Some(Deed::Take(given.clone())));
-    let taken = ledger.shard(key(&shard), given);
+    assert_eq!(tracker.action(true, true), Some(Action::Take(given.clone())));
+    let taken = tracker.shard(key(&shard), given);
     assert_eq!(taken.view().segments().count(), 2);
     let seen = v1::ViewSeen { view: 7 };
-    assert_eq!(ledger.word(), Some(Asked::Seen(seen)));
-    assert!(!ledger.has_word());
+    assert_eq!(tracker.word(), Some(Asked::Seen(seen)));
+    assert!(!tracker.has_word());
 }

@@ -1,8 +1,7 @@
-//! What the catalog knows: a pure value that events change.
+//! The maps behind catalog lookups, updated by watch events.
 //!
-//! Promises: the events of one state may come in any order, and those of a revision, too; a collection that somebody has looked up
-//! stays as it was. A change costs what it touches, and a query node that comes or goes costs the collections whose shards it leads.
-//! Left out on purpose: revisions, which whoever brings the events counts.
+//! The events of one revision, or of the initial state, may arrive in any order. A collection that a lookup
+//! has returned never changes. An event costs time in proportion to the collections that it affects.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,11 +9,11 @@ use std::sync::Arc;
 use quorate_api::v1;
 use quorate_api::v1::resource::Kind;
 
-use super::CatalogCollection;
+use super::collection::CatalogCollection;
 
-/// See the module.
+/// Collections by id, name and alias.
 #[derive(Debug, Default)]
-pub(super) struct Book {
+pub(super) struct CatalogLookup {
     /// By name.
     databases: HashMap<String, u64>,
     /// By database and name or alias.
@@ -39,7 +38,7 @@ struct Node {
     leads: BTreeSet<u64>,
 }
 
-impl Book {
+impl CatalogLookup {
     /// A collection by its name or an alias; an empty database name stands for the default one.
     pub(super) fn find(&self, database: &str, name: &str) -> Option<Arc<CatalogCollection>> {
         let database = if database.is_empty() { "default" } else { database };
@@ -256,5 +255,5 @@ impl Node {
 }
 
 #[cfg(test)]
-#[path = "book_tests.rs"]
+#[path = "lookup_tests.rs"]
 mod tests;

@@ -1,9 +1,8 @@
-//! Numbers that many callers take by one request.
+//! Batches concurrent allocations of ids or timestamps into shared requests.
 //!
-//! Promises: at most [`REQUESTS`] are under way at a time, and whoever asks meanwhile has a part of the next one, so a thousand callers
-//! cost little more than one; a caller's numbers are of a request that left after it had asked, so they are larger than all that it had
-//! before, whichever request comes back first. Left out on purpose: whose numbers they are, and all that may go wrong on the way to them
-//! ([`Giver`]).
+//! At most [`IN_FLIGHT_MAX`] requests are in flight, and callers that arrive meanwhile share the next one. A
+//! caller's range comes from a request sent after its call began, so timestamps increase whichever response
+//! arrives first.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,19 +12,19 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use crate::client::Client;
 use crate::core::Core;
 use crate::error::{Error, Outcome};
+use crate::handle::Handle;
 use crate::topology::closed;
 
 /// Under way at once: who asks just after one has left need not wait until it is back. More would only divide the callers among
 /// smaller requests.
-const REQUESTS: usize = 2;
+const IN_FLIGHT_MAX: usize = 2;
 /// Callers that wait to be noticed; a further one waits before it asks.
-const ASKS_MAX: usize = 16_384;
+const QUEUED_MAX: usize = 16_384;
 
-/// Where numbers come from.
-pub(crate) trait Giver: Send + 'static {
+/// Allocates ranges from the cluster, one request at a time.
+pub(crate) trait RangeSource: Send + 'static {
     /// Most of them that one request takes.
     const MAX: u64;
 
@@ -33,40 +32,43 @@ pub(crate) trait Giver: Send + 'static {
     fn get(&mut self, count: u64) -> impl Future<Output = Result<u64, Error>> + Send;
 }
 
-/// Takes numbers; the task behind it ends with the client.
+/// The queue of the batching task, which ends with the client.
 #[derive(Debug)]
-pub(crate) struct Counter(mpsc::Sender<Ask>);
+pub(crate) struct RangeBatcher(mpsc::Sender<RangeRequest>);
 
 #[derive(Debug)]
-struct Ask {
+struct RangeRequest {
     count: u64,
     first: oneshot::Sender<Result<u64, Error>>,
 }
 
-impl Counter {
-    /// `giver` makes one for each request that may be under way.
-    pub(crate) fn start<G: Giver>(core: &Arc<Core>, giver: impl Fn() -> G) -> Self {
-        let (asks, asked) = mpsc::channel(ASKS_MAX);
-        let givers = std::iter::repeat_with(giver).take(REQUESTS).collect();
+impl RangeBatcher {
+    /// `source` makes one for each request that may be under way.
+    pub(crate) fn start<G: RangeSource>(core: &Arc<Core>, source: impl Fn() -> G) -> Self {
+        let (asks, asked) = mpsc::channel(QUEUED_MAX);
+        let sources = std::iter::repeat_with(source).take(IN_FLIGHT_MAX).collect();
         let mut views = core.topology.views();
         core.spawn(async move {
             tokio::select! {
-                () = serve(givers, asked) => {}
+                () = serve(sources, asked) => {}
                 () = closed(&mut views) => {}
             }
         });
         Self(asks)
     }
 
-    /// Takes `count` consecutive numbers, which one request can take, within the client's patience.
-    pub(crate) async fn take(&self, name: &str, count: u64, client: &Client) -> Result<Range<u64>, Error> {
+    /// Takes `count` consecutive numbers, which one request can take, within the call timeout.
+    pub(crate) async fn take(&self, name: &str, count: u64, handle: &Handle) -> Result<Range<u64>, Error> {
         let gone = || Error::closed(Outcome::NotExecuted);
         let (first, taken) = oneshot::channel();
         let taken = async {
-            self.0.send(Ask { count, first }).await.map_err(|_| gone())?;
+            self.0
+                .send(RangeRequest { count, first })
+                .await
+                .map_err(|_| gone())?;
             taken.await.map_err(|_| gone())?
         };
-        let first = match timeout_at(Instant::now() + client.patience(), taken).await {
+        let first = match timeout_at(Instant::now() + handle.call_timeout(), taken).await {
             Ok(first) => first?,
             Err(_) => {
                 return Err(Error::Unavailable {
@@ -74,8 +76,8 @@ impl Counter {
                     outcome: Outcome::NotExecuted,
                     why: format!(
                         "{name} got no response within {:?}; now {}",
-                        client.patience(),
-                        client.core().topology.describe()
+                        handle.call_timeout(),
+                        handle.core().topology.describe()
                     ),
                 });
             }
@@ -91,36 +93,36 @@ impl Counter {
 }
 
 /// Answers until nobody can ask any more.
-async fn serve<G: Giver>(mut idle: Vec<G>, mut asked: mpsc::Receiver<Ask>) {
-    let mut under_way = FuturesUnordered::new();
-    let mut asks: Vec<Ask> = Vec::new();
+async fn serve<G: RangeSource>(mut idle: Vec<G>, mut asked: mpsc::Receiver<RangeRequest>) {
+    let mut in_flight = FuturesUnordered::new();
+    let mut asks: Vec<RangeRequest> = Vec::new();
     loop {
         tokio::select! {
-            Some(giver) = under_way.next() => idle.push(giver),
-            noticed = asked.recv_many(&mut asks, ASKS_MAX), if asks.is_empty() && !idle.is_empty() => {
+            Some(source) = in_flight.next() => idle.push(source),
+            noticed = asked.recv_many(&mut asks, QUEUED_MAX), if asks.is_empty() && !idle.is_empty() => {
                 if noticed == 0 {
                     return;
                 }
             }
         }
-        while asks.len() < ASKS_MAX
+        while asks.len() < QUEUED_MAX
             && let Ok(ask) = asked.try_recv()
         {
             asks.push(ask);
         }
         asks.retain(|ask| !ask.first.is_closed());
         while !asks.is_empty()
-            && let Some(giver) = idle.pop()
+            && let Some(source) = idle.pop()
         {
             let (served, count) = together(asks.iter().map(|ask| ask.count), G::MAX);
-            under_way.push(ask(giver, asks.drain(..served).collect(), count));
+            in_flight.push(ask(source, asks.drain(..served).collect(), count));
         }
     }
 }
 
 /// Makes one request for these, and gives the giver back.
-async fn ask<G: Giver>(mut giver: G, asks: Vec<Ask>, count: u64) -> G {
-    let mut got = giver.get(count).await;
+async fn ask<G: RangeSource>(mut source: G, asks: Vec<RangeRequest>, count: u64) -> G {
+    let mut got = source.get(count).await;
     for ask in asks {
         let first = match &mut got {
             Ok(next) => {
@@ -133,7 +135,7 @@ async fn ask<G: Giver>(mut giver: G, asks: Vec<Ask>, count: u64) -> G {
         // Who has given up does not listen.
         let _ = ask.first.send(first);
     }
-    giver
+    source
 }
 
 /// How many of the asks fit into one request, and how many numbers they want. The first always fits.
@@ -173,7 +175,7 @@ mod tests {
         questions: mpsc::UnboundedSender<(u64, oneshot::Sender<u64>)>,
     }
 
-    impl Giver for Told {
+    impl RangeSource for Told {
         const MAX: u64 = 10;
 
         async fn get(&mut self, count: u64) -> Result<u64, Error> {
@@ -193,7 +195,8 @@ mod tests {
         let serving = tokio::spawn(serve(vec![told(), told()], callers));
         let take = |count| {
             let (first, taken) = oneshot::channel();
-            asks.try_send(Ask { count, first }).expect("there is room");
+            asks.try_send(RangeRequest { count, first })
+                .expect("there is room");
             taken
         };
         let first = take(1);

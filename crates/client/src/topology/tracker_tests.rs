@@ -1,10 +1,10 @@
-//! Observations in, beliefs out.
+//! The cached leader after sequences of reports.
 
 use super::*;
 
 /// A replica's answer, in short: who speaks, its term, and who leads with which term according to it.
-fn says(node: u64, term: u64, leader: Option<(u64, u64)>) -> Heard {
-    Heard {
+fn says(node: u64, term: u64, leader: Option<(u64, u64)>) -> ReplicaReport {
+    ReplicaReport {
         cluster: Some(ClusterId(1)),
         node: NodeId(node),
         term: Term(term),
@@ -36,23 +36,23 @@ fn member(node: u64, address: &str) -> v1::MemberInfo {
 #[derive(Clone)]
 enum See {
     /// Said at the speaker's own address.
-    Says(Heard),
+    Says(ReplicaReport),
     /// The connection to this node's address broke.
     Lost(u64),
     /// A redirect.
     Hint(u64, u64),
 }
 
-fn seen(steps: &[See]) -> Beliefs {
-    let mut beliefs = Beliefs::new([home(1), home(2), home(3)]);
+fn seen(steps: &[See]) -> LeaderTracker {
+    let mut tracker = LeaderTracker::new([home(1), home(2), home(3)]);
     for step in steps {
         match step.clone() {
-            See::Says(heard) => drop(beliefs.answered(&home(heard.node.0), heard)),
-            See::Lost(node) => beliefs.lost(&home(node), "reset".to_owned()),
-            See::Hint(node, term) => beliefs.hinted(leads(node, term)),
+            See::Says(heard) => drop(tracker.answered(&home(heard.node.0), heard)),
+            See::Lost(node) => tracker.lost(&home(node), "reset".to_owned()),
+            See::Hint(node, term) => tracker.hinted(leads(node, term)),
         }
     }
-    beliefs
+    tracker
 }
 
 #[test]
@@ -177,9 +177,9 @@ fn who_is_believed_to_lead() {
         ),
     ];
     for (name, steps, want, belief) in cases {
-        let beliefs = seen(&steps);
-        let leader = beliefs.leader().map(|leader| (leader.node.0, leader.term.0));
-        assert_eq!((leader, beliefs.belief()), (want, belief), "{name}");
+        let tracker = seen(&steps);
+        let leader = tracker.leader().map(|leader| (leader.node.0, leader.term.0));
+        assert_eq!((leader, tracker.belief()), (want, belief), "{name}");
     }
 }
 
@@ -217,98 +217,98 @@ fn it_is_urgent_when_the_way_to_the_leader_is_lost() {
 
 #[test]
 fn the_first_cluster_that_answers_is_the_only_one() {
-    let mut beliefs = seen(&[See::Says(says(1, 5, Some((1, 5))))]);
+    let mut tracker = seen(&[See::Says(says(1, 5, Some((1, 5))))]);
     let mut foreign = says(2, 9, Some((2, 9)));
     foreign.cluster = Some(ClusterId(2));
-    assert!(!beliefs.answered(&home(2), foreign));
-    assert_eq!(beliefs.leader().map(|l| l.node), Some(NodeId(1)));
-    assert_eq!(beliefs.speaks_at(&home(2)), None, "it gets no requests");
+    assert!(!tracker.answered(&home(2), foreign));
+    assert_eq!(tracker.leader().map(|l| l.node), Some(NodeId(1)));
+    assert_eq!(tracker.speaks_at(&home(2)), None, "it gets no requests");
     assert!(
-        beliefs
+        tracker
             .describe()
             .contains("belongs to cluster 00000000000000000000000000000002"),
         "{}",
-        beliefs.describe()
+        tracker.describe()
     );
 
     let mut forming = says(3, 0, None);
     forming.cluster = None;
-    assert!(!beliefs.answered(&home(3), forming));
-    assert!(beliefs.describe().contains("n3:1: has not joined a cluster yet"));
+    assert!(!tracker.answered(&home(3), forming));
+    assert!(tracker.describe().contains("n3:1: has not joined a cluster yet"));
 }
 
 #[test]
 fn members_come_from_the_leader_and_the_latest_term() {
-    let with = |mut heard: Heard, address: &str| {
+    let with = |mut heard: ReplicaReport, address: &str| {
         heard.members = vec![member(7, address)];
         heard
     };
-    let mut beliefs = seen(&[]);
-    let known = |beliefs: &Beliefs| beliefs.members().first().map(|m| m.client_address.clone());
-    beliefs.answered(&home(2), with(says(2, 5, Some((1, 5))), "follower:1"));
-    assert_eq!(known(&beliefs).as_deref(), Some("follower:1"));
-    beliefs.answered(&home(1), with(says(1, 5, Some((1, 5))), "leader:1"));
-    assert_eq!(known(&beliefs).as_deref(), Some("leader:1"));
-    beliefs.answered(&home(2), with(says(2, 5, Some((1, 5))), "late:1"));
+    let mut tracker = seen(&[]);
+    let known = |tracker: &LeaderTracker| tracker.members().first().map(|m| m.client_address.clone());
+    tracker.answered(&home(2), with(says(2, 5, Some((1, 5))), "follower:1"));
+    assert_eq!(known(&tracker).as_deref(), Some("follower:1"));
+    tracker.answered(&home(1), with(says(1, 5, Some((1, 5))), "leader:1"));
+    assert_eq!(known(&tracker).as_deref(), Some("leader:1"));
+    tracker.answered(&home(2), with(says(2, 5, Some((1, 5))), "late:1"));
     assert_eq!(
-        known(&beliefs).as_deref(),
+        known(&tracker).as_deref(),
         Some("leader:1"),
         "a follower may lag behind"
     );
-    beliefs.answered(&home(2), with(says(2, 6, None), "later:1"));
-    assert_eq!(known(&beliefs).as_deref(), Some("later:1"));
+    tracker.answered(&home(2), with(says(2, 6, None), "later:1"));
+    assert_eq!(known(&tracker).as_deref(), Some("later:1"));
     let mut empty = says(2, 7, None);
     empty.members.clear();
-    beliefs.answered(&home(2), empty);
+    tracker.answered(&home(2), empty);
     assert_eq!(
-        known(&beliefs).as_deref(),
+        known(&tracker).as_deref(),
         Some("later:1"),
         "an empty list is none"
     );
 }
 
 /// Beliefs with other names for seeds than the members advertise.
-fn with_seeds(seeds: &[&str]) -> Beliefs {
-    Beliefs::new(seeds.iter().map(|seed| (*seed).to_owned()))
+fn with_seeds(seeds: &[&str]) -> LeaderTracker {
+    LeaderTracker::new(seeds.iter().map(|seed| (*seed).to_owned()))
 }
 
-fn dialled(beliefs: &Beliefs) -> Vec<String> {
-    beliefs.wanted().into_iter().collect()
+fn dialled(tracker: &LeaderTracker) -> Vec<String> {
+    tracker.wanted().into_iter().collect()
 }
 
 #[test]
 fn a_seed_by_another_name_is_dialled_until_its_replica_answers_at_home() {
-    let mut beliefs = with_seeds(&["seed:9"]);
-    assert_eq!(dialled(&beliefs), ["seed:9"]);
-    beliefs.answered("seed:9", says(1, 5, Some((1, 5))));
-    assert_eq!(dialled(&beliefs), ["n1:1", "n2:1", "n3:1", "seed:9"]);
-    assert_eq!(beliefs.address_of(NodeId(1)), Some("seed:9"));
+    let mut tracker = with_seeds(&["seed:9"]);
+    assert_eq!(dialled(&tracker), ["seed:9"]);
+    tracker.answered("seed:9", says(1, 5, Some((1, 5))));
+    assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1", "seed:9"]);
+    assert_eq!(tracker.address_of(NodeId(1)), Some("seed:9"));
 
-    beliefs.answered("n2:1", says(2, 5, Some((1, 5))));
+    tracker.answered("n2:1", says(2, 5, Some((1, 5))));
     assert!(
-        dialled(&beliefs).contains(&"seed:9".to_owned()),
+        dialled(&tracker).contains(&"seed:9".to_owned()),
         "node 1 is reached only through it"
     );
-    beliefs.answered("n1:1", says(1, 5, Some((1, 5))));
-    assert_eq!(beliefs.address_of(NodeId(1)), Some("n1:1"));
-    assert_eq!(dialled(&beliefs), ["n1:1", "n2:1", "n3:1"]);
-    beliefs.dropped("seed:9");
+    tracker.answered("n1:1", says(1, 5, Some((1, 5))));
+    assert_eq!(tracker.address_of(NodeId(1)), Some("n1:1"));
+    assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1"]);
+    tracker.dropped("seed:9");
     assert_eq!(
-        beliefs.leader().map(|l| l.node),
+        tracker.leader().map(|l| l.node),
         Some(NodeId(1)),
         "it answers at home"
     );
     assert_eq!(
-        dialled(&beliefs),
+        dialled(&tracker),
         ["n1:1", "n2:1", "n3:1"],
         "it is known by another name"
     );
 
-    beliefs.lost("n1:1", "reset".to_owned());
-    assert_eq!(dialled(&beliefs), ["n1:1", "n2:1", "n3:1"]);
-    beliefs.lost("n2:1", "reset".to_owned());
+    tracker.lost("n1:1", "reset".to_owned());
+    assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1"]);
+    tracker.lost("n2:1", "reset".to_owned());
     assert_eq!(
-        dialled(&beliefs),
+        dialled(&tracker),
         ["n1:1", "n2:1", "n3:1", "seed:9"],
         "no member answers: begin anew"
     );
@@ -316,37 +316,37 @@ fn a_seed_by_another_name_is_dialled_until_its_replica_answers_at_home() {
 
 #[test]
 fn a_dead_seed_is_dialled_while_some_member_is_missing() {
-    let mut beliefs = with_seeds(&["dead:9", "n1:1"]);
-    beliefs.lost("dead:9", "refused".to_owned());
-    beliefs.answered("n1:1", says(1, 5, Some((1, 5))));
-    beliefs.answered("n2:1", says(2, 5, Some((1, 5))));
-    assert_eq!(dialled(&beliefs), ["dead:9", "n1:1", "n2:1", "n3:1"]);
-    beliefs.answered("n3:1", says(3, 5, Some((1, 5))));
-    assert_eq!(dialled(&beliefs), ["n1:1", "n2:1", "n3:1"]);
+    let mut tracker = with_seeds(&["dead:9", "n1:1"]);
+    tracker.lost("dead:9", "refused".to_owned());
+    tracker.answered("n1:1", says(1, 5, Some((1, 5))));
+    tracker.answered("n2:1", says(2, 5, Some((1, 5))));
+    assert_eq!(dialled(&tracker), ["dead:9", "n1:1", "n2:1", "n3:1"]);
+    tracker.answered("n3:1", says(3, 5, Some((1, 5))));
+    assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1"]);
 }
 
 #[test]
 fn replicas_that_are_reached_only_through_seeds_stay_reachable() {
-    let mut beliefs = with_seeds(&["gate:1", "gate:2"]);
-    beliefs.answered("gate:1", says(1, 5, Some((2, 5))));
-    beliefs.answered("gate:2", says(2, 5, Some((2, 5))));
+    let mut tracker = with_seeds(&["gate:1", "gate:2"]);
+    tracker.answered("gate:1", says(1, 5, Some((2, 5))));
+    tracker.answered("gate:2", says(2, 5, Some((2, 5))));
     for node in 1..=3 {
-        beliefs.lost(&home(node), "no route".to_owned());
+        tracker.lost(&home(node), "no route".to_owned());
     }
-    assert_eq!(beliefs.address_of(NodeId(2)), Some("gate:2"));
-    assert_eq!(beliefs.leader().map(|l| l.node), Some(NodeId(2)));
-    assert_eq!(beliefs.speaking().len(), 2);
-    beliefs.lost("gate:2", "reset".to_owned());
-    assert_eq!(beliefs.leader(), None);
+    assert_eq!(tracker.address_of(NodeId(2)), Some("gate:2"));
+    assert_eq!(tracker.leader().map(|l| l.node), Some(NodeId(2)));
+    assert_eq!(tracker.speaking().len(), 2);
+    tracker.lost("gate:2", "reset".to_owned());
+    assert_eq!(tracker.leader(), None);
 }
 
 #[test]
 fn what_is_known_of_each_address_stands_in_the_description() {
-    let mut beliefs = with_seeds(&["n1:1", "n2:1", "n9:1"]);
-    beliefs.answered("n1:1", says(1, 5, None));
-    beliefs.lost("n2:1", "connection refused".to_owned());
+    let mut tracker = with_seeds(&["n1:1", "n2:1", "n9:1"]);
+    tracker.answered("n1:1", says(1, 5, None));
+    tracker.lost("n2:1", "connection refused".to_owned());
     assert_eq!(
-        beliefs.describe(),
+        tracker.describe(),
         "n1:1 responds as node 1; n2:1: connection refused; n9:1 has not responded yet"
     );
 }

@@ -1,7 +1,4 @@
-//! The writes that carry a request id: what each is called, and its place in the write stream.
-//!
-//! Promises: one table for all of them, so that a write by itself and the same write in a stream cannot differ.
-//! Left out on purpose: sending; see [`crate::once`] and [`crate::writes`].
+//! The traits of writes that carry a request id, implemented for every write of the `Writes` stream.
 
 use quorate_api::v1;
 

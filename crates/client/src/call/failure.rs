@@ -1,8 +1,7 @@
-//! What a failed attempt means: a pure reading of a gRPC status.
+//! Classifies the gRPC status of a failed attempt.
 //!
-//! Promises: only an error detail of Quorate's own is believed when it says that nothing was executed. A status
-//! without one comes from a transport, a proxy or a dying process, and leaves the outcome open. Left out on purpose:
-//! what to do next; see [`super`].
+//! Only Quorate's own error details prove that a request was not executed. A status without them comes from
+//! the transport, a proxy or a dying process, and leaves the outcome unknown.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -12,16 +11,15 @@ use quorate_api::{decode_detail, v1};
 use tonic::{Code, Status};
 
 use crate::error::Error;
+use crate::status_text::{describe_status, shortened};
 use crate::topology::Leader;
 
 /// A replica that names no time is not asked again at once.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(10);
-/// Longest piece of a foreign text that goes into a message, characters.
-const WORDS_MAX: usize = 300;
 
-/// See the module.
+/// Why an attempt failed, which decides whether and where to retry.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum Failure {
     /// The replica does not lead; it may know who does.
     Redirected(Option<Leader>),
     /// The replica has too much to do.
@@ -38,13 +36,13 @@ pub(crate) enum Verdict {
     Foreign(Error),
 }
 
-impl Verdict {
+impl Failure {
     pub(crate) fn of(status: &Status) -> Self {
         match decode_detail(status) {
             Ok(Some(kind)) => Self::of_detail(kind, status),
             Ok(None) => Self::of_code(status),
             Err(error) => Self::Foreign(Error::Protocol {
-                message: format!("cannot decode a response: {}", words(status)),
+                message: format!("cannot decode a response: {}", describe_status(status)),
                 source: Some(Box::new(error)),
             }),
         }
@@ -106,40 +104,10 @@ impl Verdict {
             | Code::OutOfRange
                 if !ours =>
             {
-                Self::Foreign(Error::protocol(words(status)))
+                Self::Foreign(Error::protocol(describe_status(status)))
             }
             _ => Self::Lost,
         }
-    }
-}
-
-/// A status in words, with its causes.
-pub(crate) fn words(status: &Status) -> String {
-    let mut words = format!("{:?}", status.code());
-    let mut said = status.message().to_owned();
-    let mut cause = status.source();
-    while let Some(error) = cause {
-        let text = error.to_string();
-        // Layers of the transport often repeat what they wrap.
-        if !said.contains(&text) {
-            said = if said.is_empty() {
-                text
-            } else {
-                format!("{said}: {text}")
-            };
-        }
-        cause = error.source();
-    }
-    if !said.is_empty() {
-        words = format!("{words}, {said}");
-    }
-    shortened(&words)
-}
-
-fn shortened(text: &str) -> String {
-    match text.char_indices().nth(WORDS_MAX) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
     }
 }
 
@@ -275,7 +243,7 @@ mod tests {
             ),
         ];
         for (name, status, want, may_be_executed) in cases {
-            let got = Verdict::of(&status);
+            let got = Failure::of(&status);
             assert!(format!("{got:?}").starts_with(want), "{name}: {got:?}");
             assert_eq!(got.may_be_executed(), may_be_executed, "{name}");
         }
@@ -284,12 +252,14 @@ mod tests {
     #[test]
     fn words_name_the_causes_once_and_are_short() {
         assert_eq!(
-            words(&from_here(Code::Unknown)),
+            describe_status(&from_here(Code::Unknown)),
             "Unknown, transport error: connection reset"
         );
-        assert_eq!(words(&Status::unavailable("")), "Unavailable");
+        assert_eq!(describe_status(&Status::unavailable("")), "Unavailable");
         assert_eq!(
-            words(&Status::unavailable("ä".repeat(10_000))).chars().count(),
+            describe_status(&Status::unavailable("ä".repeat(10_000)))
+                .chars()
+                .count(),
             303
         );
     }

@@ -1,9 +1,9 @@
-//! What a worker is to hold, what it has of that, and what it has to say: the rules of `assignment.proto` as a pure state
-//! machine.
+//! The worker's side of `assignment.proto`, as a pure state machine: what to hold, what is held and what to
+//! report.
 //!
-//! Promises: one deed at a time for each work; the last word of the cluster counts; a work that ended here is not begun again before the
-//! cluster knows that it ended; what is said and not answered is said again on the next stream. Left out on purpose: doing
-//! and waiting.
+//! Each assignment has one action at a time, and the cluster's latest instruction wins. An assignment that
+//! ended here is not taken again until the cluster has acknowledged the end. Unacknowledged reports are sent
+//! again on the next stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,39 +13,26 @@ use quorate_api::v1::attach_request::Kind as Asked;
 use quorate_api::v1::work_report::Said;
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
+use super::key::{Key, key};
 use super::view::{Shard, Views};
 
 /// A message with this much is full; what is told of one work has room beside it.
 const REPORT_BYTES: usize = 512 * 1024;
 
-/// A work as something that can be looked up: its numbers in the order of the message.
-pub(super) type Key = (i32, u64, u32, u64, u64, u64);
-
-pub(super) fn key(work: &v1::Work) -> Key {
-    (
-        work.kind,
-        work.collection_id,
-        work.shard,
-        work.replica_id,
-        work.segment_id,
-        work.index_id,
-    )
-}
-
 /// What a handler is to do.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Deed {
+pub(crate) enum Action {
     /// Take this, or take it anew in place.
     Take(v1::Assignment),
-    /// Stop taking this; a [`Deed::Leave`] follows.
+    /// Stop taking this; a [`Action::Leave`] follows.
     Interrupt(Key),
     /// Let go of this.
     Leave(v1::Assignment),
 }
 
-/// What came of a deed.
+/// The result of an [`Action`].
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Done {
+pub(crate) enum ActionResult {
     Taken { generation: u32 },
     Built(v1::BuiltIndex),
     Failed(String),
@@ -53,9 +40,9 @@ pub(super) enum Done {
     Left,
 }
 
-/// See the module.
+/// The desired and actual state of each assignment, and the reports to send.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(crate) struct AssignmentTracker {
     revision: u64,
     draining: bool,
     entries: BTreeMap<Key, Entry>,
@@ -122,18 +109,18 @@ enum Stage {
     Ended,
 }
 
-impl Ledger {
-    pub(super) fn is_draining(&self) -> bool {
+impl AssignmentTracker {
+    pub(crate) fn is_draining(&self) -> bool {
         self.draining
     }
 
     /// How many works are here, or on their way.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// What is held now. An index task is for as long as it is worked at.
-    pub(super) fn held(&self) -> Vec<v1::Assignment> {
+    pub(crate) fn held(&self) -> Vec<v1::Assignment> {
         let is_task = |entry: &Entry| {
             let work = entry.told.work.as_ref();
             work.is_some_and(|work| work.kind() == v1::WorkKind::IndexTask)
@@ -147,13 +134,13 @@ impl Ledger {
     }
 
     /// What a stream is opened with.
-    pub(super) fn takes(&self) -> v1::TakeWork {
+    pub(crate) fn takes(&self) -> v1::TakeWork {
         let revision = self.revision;
         v1::TakeWork { revision }
     }
 
     /// The session has another stream.
-    pub(super) fn attached(&mut self) {
+    pub(crate) fn attached(&mut self) {
         self.again = self.sent.is_some();
         // A list that broke off begins anew.
         self.listed = None;
@@ -165,14 +152,14 @@ impl Ledger {
     }
 
     /// The worker is to be emptied.
-    pub(super) fn drain(&mut self) {
+    pub(crate) fn drain(&mut self) {
         if self.drain == Drain::Unwanted {
             self.drain = Drain::Wanted;
         }
     }
 
     /// The cluster says what is to be held.
-    pub(super) fn told(&mut self, told: v1::Assignments) {
+    pub(crate) fn told(&mut self, told: v1::Assignments) {
         if told.anew {
             self.listed = Some(BTreeSet::new());
         }
@@ -275,16 +262,16 @@ impl Ledger {
     }
 
     /// The next deed; new ones are begun only as `takes` and `leaves` allow.
-    pub(super) fn deed(&mut self, takes: bool, leaves: bool) -> Option<Deed> {
+    pub(crate) fn action(&mut self, takes: bool, leaves: bool) -> Option<Action> {
         if let Some(key) = self.to_interrupt.pop_first() {
-            return Some(Deed::Interrupt(key));
+            return Some(Action::Interrupt(key));
         }
         if leaves && let Some(key) = self.to_leave.pop_first() {
-            return self.begin(key, Stage::Leaving).map(Deed::Leave);
+            return self.begin(key, Stage::Leaving).map(Action::Leave);
         }
         if takes && let Some(key) = self.next_to_take() {
             self.to_take.remove(&key);
-            return self.begin(key, Stage::Taking).map(Deed::Take);
+            return self.begin(key, Stage::Taking).map(Action::Take);
         }
         None
     }
@@ -296,7 +283,7 @@ impl Ledger {
     }
 
     /// A shard that is being taken, with its view.
-    pub(super) fn shard(&mut self, key: Key, assignment: v1::Assignment) -> Shard {
+    pub(crate) fn shard(&mut self, key: Key, assignment: v1::Assignment) -> Shard {
         let view = self.views.watch(key);
         Shard { assignment, view }
     }
@@ -308,40 +295,42 @@ impl Ledger {
     }
 
     /// A deed is done.
-    pub(super) fn done(&mut self, key: Key, done: Done) {
+    pub(crate) fn done(&mut self, key: Key, done: ActionResult) {
         let Some(entry) = self.entries.get_mut(&key) else {
             return;
         };
         let is_gone = entry.wish == Wish::Gone;
         match done {
-            Done::Taken { generation } => {
+            ActionResult::Taken { generation } => {
                 entry.stage = Stage::Held { generation };
                 if entry.wish == Wish::Hold {
                     self.words.insert(key, Said::Held(generation));
                 }
             }
-            Done::Interrupted => entry.stage = Stage::Part,
+            ActionResult::Interrupted => entry.stage = Stage::Part,
             // There is nobody to tell.
-            Done::Left | Done::Built(_) | Done::Failed(_) if is_gone => entry.stage = Stage::Nothing,
-            Done::Left => entry.stage = Stage::Nothing,
-            Done::Built(built) => self.end(key, Said::Built(built)),
-            Done::Failed(why) => self.end(key, Said::Failed(why)),
+            ActionResult::Left | ActionResult::Built(_) | ActionResult::Failed(_) if is_gone => {
+                entry.stage = Stage::Nothing
+            }
+            ActionResult::Left => entry.stage = Stage::Nothing,
+            ActionResult::Built(built) => self.end(key, Said::Built(built)),
+            ActionResult::Failed(why) => self.end(key, Said::Failed(why)),
         }
         self.settle(key);
     }
 
     /// The worker lost what it held; whether it did hold it.
-    pub(super) fn lost(&mut self, key: Key, why: String) -> bool {
+    pub(crate) fn lost(&mut self, key: Key, why: String) -> bool {
         let holds = |entry: &Entry| matches!(entry.stage, Stage::Held { .. });
         let holds = self.entries.get(&key).is_some_and(holds);
         if holds {
-            self.done(key, Done::Failed(why));
+            self.done(key, ActionResult::Failed(why));
         }
         holds
     }
 
     /// Whether [`Self::word`] has something.
-    pub(super) fn has_word(&self) -> bool {
+    pub(crate) fn has_word(&self) -> bool {
         self.wants_drain()
             || self.to_see.is_some()
             || self.again
@@ -353,7 +342,7 @@ impl Ledger {
     }
 
     /// What is to be said now.
-    pub(super) fn word(&mut self) -> Option<Asked> {
+    pub(crate) fn word(&mut self) -> Option<Asked> {
         if self.wants_drain() {
             self.drain = Drain::Asked;
             return Some(Asked::Drain(v1::DrainWorker { draining: true }));
@@ -386,7 +375,7 @@ impl Ledger {
     }
 
     /// The cluster has what was said. A report that came too late needs no answer: how it stands with the work is told anyhow.
-    pub(super) fn answered(&mut self, reported: &v1::WorkReported) {
+    pub(crate) fn answered(&mut self, reported: &v1::WorkReported) {
         if self
             .sent
             .as_ref()
@@ -405,5 +394,5 @@ impl Ledger {
 }
 
 #[cfg(test)]
-#[path = "ledger_tests.rs"]
+#[path = "tracker_tests.rs"]
 mod tests;

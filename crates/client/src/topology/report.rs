@@ -1,7 +1,5 @@
-//! A replica's answer about the group, read from the wire.
-//!
-//! Promises: what is handed on has sane addresses and a bounded number of members. Left out on purpose: judging it
-//! against what others said; see [`super::belief`].
+//! Validates a replica's report of the members and the leader: addresses are well-formed, and the member count
+//! is bounded.
 
 use quorate_api::v1;
 use quorate_types::{ClusterId, NodeId, Term, check_address};
@@ -37,9 +35,9 @@ impl Leader {
     }
 }
 
-/// See the module.
+/// What one replica reports about the cluster.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Heard {
+pub(crate) struct ReplicaReport {
     /// Absent while the replica belongs to no group.
     pub(super) cluster: Option<ClusterId>,
     pub(super) node: NodeId,
@@ -48,7 +46,7 @@ pub(crate) struct Heard {
     pub(super) members: Vec<v1::MemberInfo>,
 }
 
-impl Heard {
+impl ReplicaReport {
     pub(crate) fn read(topology: v1::Topology) -> Self {
         let mut members = topology.members;
         members.retain(|member| check_address(&member.client_address).is_ok());
@@ -85,7 +83,7 @@ mod tests {
     #[test]
     fn hostile_answers_lose_what_is_wrong_with_them() {
         let long = format!("{}:1", "a".repeat(300));
-        let heard = Heard::read(v1::Topology {
+        let heard = ReplicaReport::read(v1::Topology {
             cluster_id: vec![1; 15],
             leader: hint("http://evil/"),
             members: vec![member(""), member("a:1"), member(&long), member("no port")],
@@ -100,7 +98,7 @@ mod tests {
             members: vec![member("a:1"); 100_000],
             ..Default::default()
         };
-        let heard = Heard::read(many);
+        let heard = ReplicaReport::read(many);
         assert_eq!(heard.members.len(), MEMBERS_MAX);
         assert_eq!(heard.leader.map(|l| l.rank()), Some((Term(7), NodeId(2))));
         assert!(heard.cluster.is_some());
@@ -113,7 +111,7 @@ mod tests {
                 cluster_id: bytes,
                 ..Default::default()
             };
-            assert_eq!(Heard::read(forming).cluster, None);
+            assert_eq!(ReplicaReport::read(forming).cluster, None);
         }
     }
 }

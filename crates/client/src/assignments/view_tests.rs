@@ -1,4 +1,4 @@
-//! How a view comes about.
+//! Shard views after sequences of updates.
 
 use super::*;
 

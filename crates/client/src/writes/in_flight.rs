@@ -1,18 +1,20 @@
-//! The writes of a stream that have no answer yet, by tag.
+//! The writes of a stream that await a response, by tag.
 //!
-//! Promises: tags are never reused; [`Unanswered::all`] gives the writes in the order in which they were submitted,
-//! which is the order in which they are sent again. Left out on purpose: what a write is.
+//! Tags are never reused, and [`InFlightWrites::all`] returns the writes in submission order.
 
 use std::collections::BTreeMap;
 
-/// See the module.
+/// The most writes in flight on one stream; the server accepts no more.
+pub(super) const IN_FLIGHT_MAX: usize = 1_024;
+
+/// Values by tag, in submission order.
 #[derive(Debug)]
-pub(super) struct Unanswered<T> {
+pub(super) struct InFlightWrites<T> {
     last_tag: u64,
     by_tag: BTreeMap<u64, T>,
 }
 
-impl<T> Unanswered<T> {
+impl<T> InFlightWrites<T> {
     pub(super) fn new() -> Self {
         Self {
             last_tag: 0,
@@ -66,7 +68,7 @@ mod tests {
 
     #[test]
     fn what_is_left_is_sent_again_in_its_order() {
-        let mut unanswered = Unanswered::new();
+        let mut unanswered = InFlightWrites::new();
         let tags: Vec<u64> = ["a", "b", "c", "d"]
             .into_iter()
             .map(|w| unanswered.add(w))

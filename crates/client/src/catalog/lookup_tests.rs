@@ -1,4 +1,4 @@
-//! Events in, lookups out.
+//! Lookups after sequences of events.
 
 use super::*;
 
@@ -100,8 +100,8 @@ fn leads(epoch: u64, (replica_id, shard): (u64, u32), leaving: bool) -> Kind {
 }
 
 /// By shard: each replica with its leader.
-fn leaders(book: &Book) -> String {
-    let known = book.get(7).expect("collection 7");
+fn leaders(lookup: &CatalogLookup) -> String {
+    let known = lookup.get(7).expect("collection 7");
     let shards = known.shard_leaders.iter().map(|shard| {
         let leaders = shard.leaders.iter().map(|leader| {
             let node = leader.node.as_ref().map_or("", |node| &node.name);
@@ -149,16 +149,18 @@ fn collections_are_found_by_what_they_are_called_now() {
             &[("maps", 0), ("b", 0), ("old_books", 7)],
         ),
     ];
-    let mut book = Book::default();
+    let mut lookup = CatalogLookup::default();
     for (name, events, want) in steps {
-        book.take(events);
+        lookup.take(events);
         for (called, id) in want {
             for database in ["", "default"] {
-                let found = book.find(database, called).map_or(0, |found| found.collection.id);
+                let found = lookup
+                    .find(database, called)
+                    .map_or(0, |found| found.collection.id);
                 assert_eq!(found, *id, "{name}: {called}");
             }
         }
-        assert!(book.find("another", "old_books").is_none());
+        assert!(lookup.find("another", "old_books").is_none());
     }
 }
 
@@ -214,12 +216,12 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
         ),
         ("released", vec![gone(load(7, &[31]))], ""),
     ];
-    let mut book = Book::default();
+    let mut lookup = CatalogLookup::default();
     for (name, events, want) in steps {
-        book.take(events);
-        assert_eq!(leaders(&book), want, "{name}");
+        lookup.take(events);
+        assert_eq!(leaders(&lookup), want, "{name}");
     }
-    assert!(!book.get(7).expect("it is there").is_searchable());
+    assert!(!lookup.get(7).expect("it is there").is_searchable());
 }
 
 /// What a collection with everything consists of.
@@ -246,25 +248,28 @@ fn the_order_of_a_state_does_not_matter_and_nothing_stays_of_what_is_gone() {
         if turn % 2 == 1 {
             events.reverse();
         }
-        let mut book = Book::default();
+        let mut lookup = CatalogLookup::default();
         // One by one, as if each were the last of a message.
         for kind in events.clone() {
-            book.take(vec![new(kind)]);
+            lookup.take(vec![new(kind)]);
         }
-        let books = book.find("", "b").expect("it is there");
-        assert_eq!(leaders(&book), "31:q1 | 31:q1", "{turn}");
+        let books = lookup.find("", "b").expect("it is there");
+        assert_eq!(leaders(&lookup), "31:q1 | 31:q1", "{turn}");
         assert!(books.is_searchable() && books.is_loaded(71) && books.indexes.contains_key("vec"));
         assert_eq!(books.partitions.get("p"), Some(&71));
         for kind in events {
-            book.take(vec![gone(kind)]);
+            lookup.take(vec![gone(kind)]);
         }
         assert_eq!(
             books.partitions.len(),
             2,
             "who has looked it up keeps what it has"
         );
-        assert!(book.collections.is_empty() && book.nodes.is_empty(), "{book:?}");
-        assert!(book.databases.is_empty());
+        assert!(
+            lookup.collections.is_empty() && lookup.nodes.is_empty(),
+            "{lookup:?}"
+        );
+        assert!(lookup.databases.is_empty());
     }
 }
 

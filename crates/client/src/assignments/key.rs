@@ -1,0 +1,17 @@
+//! The key under which a worker tracks an assignment.
+
+use quorate_api::v1;
+
+/// The fields of a [`v1::Work`], in the order of the message.
+pub(crate) type Key = (i32, u64, u32, u64, u64, u64);
+
+pub(crate) fn key(work: &v1::Work) -> Key {
+    (
+        work.kind,
+        work.collection_id,
+        work.shard,
+        work.replica_id,
+        work.segment_id,
+        work.index_id,
+    )
+}

@@ -1,0 +1,56 @@
+//! The handlers that an application gives to its worker, and their arguments and results.
+
+use futures_util::future::BoxFuture;
+use quorate_api::v1;
+use quorate_types::Epoch;
+
+use crate::assignments::Shard;
+
+/// The error type of handlers. Any error or string converts to it with `?`.
+pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Identifies a worker's session. Pass it with every write that the worker makes; the cluster rejects writes
+/// from an earlier session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fence {
+    /// The session id.
+    pub session_id: u64,
+    /// The session's epoch.
+    pub epoch: Epoch,
+}
+
+/// The result of taking an assignment.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Taken {
+    /// The worker holds the assignment.
+    Held,
+    /// For an index task: the index is built and the task is complete.
+    Built(v1::BuiltIndex),
+}
+
+impl From<()> for Taken {
+    fn from((): ()) -> Self {
+        Self::Held
+    }
+}
+
+impl From<v1::BuiltIndex> for Taken {
+    fn from(built: v1::BuiltIndex) -> Self {
+        Self::Built(built)
+    }
+}
+
+type OnAssign =
+    dyn Fn(v1::Assignment, Fence) -> BoxFuture<'static, Result<Taken, HandlerError>> + Send + Sync;
+type OnLead = dyn Fn(Shard, Fence) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync;
+type OnRevoke = dyn Fn(v1::Assignment) -> BoxFuture<'static, ()> + Send + Sync;
+type OnFenced = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
+
+/// The handlers of one worker.
+pub(super) struct Handlers {
+    pub(super) on_assign: Box<OnAssign>,
+    /// `None`: shards are works like others.
+    pub(super) on_lead: Option<Box<OnLead>>,
+    pub(super) on_revoke: Box<OnRevoke>,
+    pub(super) on_fenced: Box<OnFenced>,
+}

@@ -1,0 +1,12 @@
+//! Code written against the former names of renamed items still compiles.
+
+#![allow(deprecated)]
+
+use quorate_client::{Answer, Catalog, CatalogStanding, Error, PendingWrite, Saving, SnapshotDownload};
+
+const _: fn(Saving) -> SnapshotDownload = |download| download;
+const _: fn(Answer<u64>) -> PendingWrite<u64> = |write| write;
+const _: fn(&Catalog) -> Result<CatalogStanding, Error> = |catalog| {
+    let CatalogStanding { revision, age } = catalog.standing();
+    Ok(CatalogStanding { revision, age })
+};
