@@ -1,13 +1,13 @@
-//! Which stream carries which session, and word to the stream when its session is over.
+//! Maps each session to its stream, and ends the stream as soon as the session is replaced, closed or expired.
 //!
-//! Promises: a stream that breaks makes its session suspect only if the session has not moved on to a newer stream, so that
-//! a worker which reconnected before the old connection was noticed to be dead is not punished for it; only while this
-//! replica serves as the leader and is not about to stop, because otherwise the break says nothing about the worker; and never because we gave
-//! up a connection on which nobody answered: that worker may be slow, and has its time to live. A
-//! session that is replaced, closed elsewhere or expired ends its stream at once, without waiting for the next keep-alive.
-//! Each set of changes is read once for all streams, also for what their workers are to be told ([`super::untold`]).
+//! A broken stream marks its session as suspect only if all of these hold:
 //!
-//! At most one entry for each open stream, so the streams' limits bound it.
+//! - The session has no newer stream, so a worker that has already reconnected is not affected.
+//! - This replica is the leader and is not stopping. Otherwise the break says nothing about the worker.
+//! - The server did not close the connection for silence. That worker may just be slow, and keeps its TTL.
+//!
+//! Each change set is read once for all streams, and also feeds [`super::pending_updates`]. There is at most
+//! one entry for each open stream.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::untold::{Past, Untold};
+use super::pending_updates::{PendingUpdates, RecentHistory};
 
 /// When all seats of watchers are taken, the follower asks again after this.
 const SEAT_RETRY: Duration = Duration::from_secs(1);
@@ -40,11 +40,11 @@ const ANSWERED_EVERY: Duration = Duration::from_millis(20);
 /// group's own messages would stand behind theirs for seconds, and the next leader be elected.
 const TOLD_AT_ONCE: usize = 1;
 
-/// See the module.
+/// The open session streams of this replica.
 #[derive(Debug)]
 pub(crate) struct Attachments {
     state: Mutex<State>,
-    pub(super) untold: Arc<Untold>,
+    pub(super) pending_updates: Arc<PendingUpdates>,
     /// Whoever puts together a message about work holds one of these.
     pub(super) turns: Arc<Semaphore>,
     began: Instant,
@@ -65,7 +65,7 @@ struct Stream {
     over: CancellationToken,
 }
 
-/// A session's hold on its stream. Dropping it lets go.
+/// Registers a stream for its session until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Attachment {
     all: Arc<Attachments>,
@@ -80,7 +80,7 @@ impl Default for Attachments {
     fn default() -> Self {
         Self {
             state: Mutex::default(),
-            untold: Arc::default(),
+            pending_updates: Arc::default(),
             turns: Arc::new(Semaphore::new(TOLD_AT_ONCE)),
             began: Instant::now(),
             tasks: TaskTracker::new(),
@@ -184,7 +184,7 @@ impl Attachments {
                 continue;
             };
             let (now, past) = (image_now.revision(), past(&image_now).await);
-            self.untold.begin(image_now, now, past);
+            self.pending_updates.begin(image_now, now, past);
             // What ended before the watch began.
             self.compare(image);
             loop {
@@ -218,13 +218,13 @@ impl Attachments {
             }
             set = watcher.next().await?;
         }
-        self.untold.hear(news, image, set.revision);
+        self.pending_updates.hear(news, image, set.revision);
         Ok(())
     }
 }
 
 /// Which workers had news of their work in the changes that a state remembers.
-async fn past(image: &Image) -> Past {
+async fn past(image: &Image) -> RecentHistory {
     let floor = image.history_floor();
     let mut last = BTreeMap::new();
     for set in image.history(floor).into_iter().flatten() {
@@ -235,7 +235,7 @@ async fn past(image: &Image) -> Past {
         // There may be many thousands.
         yield_now().await;
     }
-    Past {
+    RecentHistory {
         after: Revision(floor.0.saturating_sub(1)),
         last,
     }

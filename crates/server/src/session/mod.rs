@@ -1,7 +1,7 @@
-//! Streams of workers: what happens on one, which session hangs on which, and what is said on them of work.
+//! The streams of worker sessions: keepalives, reports, and updates of assignments and shard views.
 
 pub(crate) mod attachments;
-mod round;
+mod notifier;
+mod pending_updates;
 pub(crate) mod stream;
-mod teller;
-mod untold;
+mod update_batch;

@@ -1,9 +1,9 @@
-//! One worker's stream, from its first request to the break or the last message.
+//! One worker's stream, from its first request to its end.
 //!
-//! Promises: a keep-alive is answered only after its renewal was confirmed behind a barrier; a passing reason (an election,
-//! a moment of isolation) delays the answer and never ends the session; when another replica leads, the stream ends with a
-//! hint to it, and the session goes on there. A stream that ends in order, whatever the reason, leaves no suspicion behind.
-//! A worker that takes work is told of it between its requests, and what it reports is committed before it is answered.
+//! A keepalive is acknowledged only after a read barrier confirms the renewal. An election or a short
+//! partition delays the response, and never ends the session. If another replica leads, the stream ends with a
+//! redirect. An orderly end never marks the session as suspect. Reports are committed before they are
+//! acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use super::attachments::{Attachment, Attachments};
-use super::teller::Teller;
+use super::notifier::Notifier;
 use crate::convert::session::{Opening, opening};
 use crate::convert::{Malformed, assignment};
 use crate::leader::Led;
@@ -37,7 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// duties, an expiry whose outcome is on its way.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// See the module.
+/// The server side of one `Sessions.Attach` call.
 pub(crate) struct AttachStream {
     requests: Streaming<v1::AttachRequest>,
     /// Absent when nobody has said on which it came.
@@ -54,12 +54,12 @@ pub(crate) struct AttachStream {
 )]
 enum Phase {
     Opening,
-    Open(Hold),
+    Open(SessionGuard),
     Over,
 }
 
 /// What an open stream was woken by.
-enum Woken {
+enum Wakeup {
     Asked(Result<Option<v1::AttachRequest>, Status>),
     /// There is something to tell the worker, whose turn it is until this is dropped.
     News(Option<OwnedSemaphorePermit>),
@@ -214,15 +214,15 @@ impl AttachStream {
             attachment.over.cancel();
         }
         let from = image.map_or(Revision(0), |image| image.revision());
-        let teller = session.zip(knows).map(|(session, knows)| {
-            let untold = &self.attachments.untold;
-            Teller::new(untold.listen(session.worker_id(), knows, from), knows)
+        let notifier = session.zip(knows).map(|(session, knows)| {
+            let pending_updates = &self.attachments.pending_updates;
+            Notifier::new(pending_updates.subscribe(session.worker_id(), knows, from), knows)
         });
         let (led, ending) = (self.led.clone(), self.ending.clone());
-        self.phase = Phase::Open(Hold {
+        self.phase = Phase::Open(SessionGuard {
             attachment,
             connection: self.connection.clone(),
-            teller,
+            notifier,
             led,
             ending,
             in_order: false,
@@ -243,8 +243,8 @@ impl AttachStream {
         };
         let (session, epoch) = (hold.attachment.session, hold.attachment.epoch);
         let news = async {
-            match &hold.teller {
-                Some(teller) => teller.news().await,
+            match &hold.notifier {
+                Some(notifier) => notifier.news().await,
                 None => std::future::pending().await,
             }
             // Between two messages everything else has its turn.
@@ -256,12 +256,12 @@ impl AttachStream {
             () = over.cancelled() => return Next::Last(closed(Why::Fenced)),
             hint = self.led.elsewhere() => return Next::Last(moved(Some(hint))),
             () = self.ending.cancelled() => return Next::Last(self.stopping()),
-            asked = self.requests.message() => Woken::Asked(asked),
-            turn = news => Woken::News(turn),
+            asked = self.requests.message() => Wakeup::Asked(asked),
+            turn = news => Wakeup::News(turn),
         };
         let asked = match woken {
-            Woken::Asked(asked) => asked,
-            Woken::News(_turn) => return self.tell(),
+            Wakeup::Asked(asked) => asked,
+            Wakeup::News(_turn) => return self.tell(),
         };
         let closes = match asked {
             Ok(Some(v1::AttachRequest {
@@ -328,22 +328,23 @@ impl AttachStream {
 
     /// Tells the worker what is new.
     fn tell(&mut self) -> Next {
-        let Phase::Open(Hold {
-            teller: Some(teller), ..
+        let Phase::Open(SessionGuard {
+            notifier: Some(notifier),
+            ..
         }) = &mut self.phase
         else {
             return Next::Wait;
         };
-        teller
+        notifier
             .next()
             .map_or(Next::Wait, |told| Next::Say(Said::Assignments(told)))
     }
 
     /// The worker searches its shards by these views.
     fn seen(&self, view: u64) -> Next {
-        match self.teller("seen") {
-            Ok(teller) => {
-                teller.seen(view);
+        match self.notifier("seen") {
+            Ok(notifier) => {
+                notifier.seen(view);
                 Next::Wait
             }
             Err(next) => next,
@@ -351,11 +352,12 @@ impl AttachStream {
     }
 
     /// The part of the stream that is about work, if the worker takes any.
-    fn teller(&self, field: &str) -> Result<&Teller, Next> {
+    fn notifier(&self, field: &str) -> Result<&Notifier, Next> {
         match &self.phase {
-            Phase::Open(Hold {
-                teller: Some(teller), ..
-            }) => Ok(teller),
+            Phase::Open(SessionGuard {
+                notifier: Some(notifier),
+                ..
+            }) => Ok(notifier),
             _ => {
                 let malformed =
                     Malformed::new(field, "was sent on a stream that was opened without `takes_work`");
@@ -366,8 +368,8 @@ impl AttachStream {
 
     /// Commits what the worker says, and answers with what came too late.
     async fn report(&self, session: LeaseId, epoch: Epoch, report: v1::ReportWork) -> Next {
-        let teller = match self.teller("report") {
-            Ok(teller) => teller,
+        let notifier = match self.notifier("report") {
+            Ok(notifier) => notifier,
             Err(next) => return next,
         };
         let reports = match assignment::reports(report.reports) {
@@ -389,7 +391,7 @@ impl AttachStream {
             Ok(Ok(WorkReply::Reported { stale })) => {
                 // The worker has not listened to what was said of them since.
                 if let Ok(stale) = self.led.replica().read_stale() {
-                    teller.again(ended, stale.image.revision());
+                    notifier.again(ended, stale.image.revision());
                 }
                 let number = report.number;
                 Next::Say(Said::Reported(v1::WorkReported { number, stale }))
@@ -403,8 +405,8 @@ impl AttachStream {
 
     /// Has the worker emptied. It hears of it like of everything that others do to it.
     async fn drain(&self, draining: bool) -> Next {
-        let worker = match self.teller("drain") {
-            Ok(teller) => teller.worker(),
+        let worker = match self.notifier("drain") {
+            Ok(notifier) => notifier.worker(),
             Err(next) => return next,
         };
         match self.commit(WorkCommand::Drain { worker, draining }).await {
@@ -493,17 +495,17 @@ impl AttachStream {
 
 /// An open session's stream, as seen by the session. Dropping it is how a break is noticed: HTTP/2 drops the stream's
 /// answers when the connection is gone.
-struct Hold {
+struct SessionGuard {
     attachment: Attachment,
     connection: Option<Connection>,
     /// Absent when the worker takes no work here.
-    teller: Option<Teller>,
+    notifier: Option<Notifier>,
     led: Led,
     ending: CancellationToken,
     in_order: bool,
 }
 
-impl Drop for Hold {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         let was_ours = self.attachment.detach();
         // A replica that stops or no longer leads breaks streams of workers that are well.

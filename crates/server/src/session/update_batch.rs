@@ -1,7 +1,7 @@
-//! Everything that a worker is told out of one state, in messages of a bounded size.
+//! Splits one update of a worker into messages of bounded size.
 //!
-//! Promises: works come first, then the views of the shards that the worker leads; whoever is given a shard to lead is told its whole
-//! view.
+//! Assignments come first, then the views of the shards that the worker leads. A new shard leader gets the
+//! whole view.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use quorate_api::v1;
 use quorate_replica::machine::{Assignment, Image, SegmentId, Work, WorkKind, WorkNews, WorkerId};
 use quorate_types::Revision;
 
-use super::untold::Telling;
+use super::pending_updates::Update;
 use crate::convert::{assignment, shard};
 
 /// Works in one message.
@@ -17,9 +17,9 @@ const WORKS_PER_MESSAGE: usize = 256;
 /// Segments of views that one message looks at. It takes some milliseconds, for which a thread does nothing else.
 const SEGMENTS_PER_MESSAGE: usize = 256;
 
-/// See the module.
+/// The part of an update that has not been sent yet.
 #[derive(Debug)]
-pub(super) struct Round {
+pub(super) struct UpdateBatch {
     worker: WorkerId,
     image: Image,
     until: Revision,
@@ -41,10 +41,10 @@ enum Works {
     These(Vec<Work>),
 }
 
-impl Round {
-    pub(super) fn new(worker: WorkerId, telling: Telling) -> Self {
+impl UpdateBatch {
+    pub(super) fn new(worker: WorkerId, update: Update) -> Self {
         let (mut works, mut changes) = (Vec::new(), Vec::new());
-        for news in telling.news.into_iter().rev() {
+        for news in update.news.into_iter().rev() {
             match news {
                 WorkNews::Worker => {}
                 WorkNews::Work(work) => works.push(work),
@@ -53,9 +53,9 @@ impl Round {
         }
         Self {
             worker,
-            image: telling.image,
-            until: telling.until,
-            works: if telling.anew {
+            image: update.image,
+            until: update.until,
+            works: if update.anew {
                 Works::List { after: None }
             } else {
                 Works::These(works)

@@ -1,10 +1,9 @@
-//! What each worker has yet to be told of its work, as changes come in.
+//! Tracks which changes each worker has not been sent yet.
 //!
-//! Promises: whoever listens is told of every change since the revision that it knows, or everything anew when that is too long
-//! ago. What it takes at once is all that has changed up to one state, together with that state: so what it is told of several rows fits
-//! together. A worker that is slow, or has much to hear, costs a bounded set and makes nobody wait. A change of leader costs a worker
-//! that knows everything one look into a map, also when the new leader was started a moment ago. Left out on purpose: what is said.
-//! That is read from the state at the moment of saying, so that nobody hears what was overtaken.
+//! A subscriber gets every change since the revision that it knows, or the full state if that revision is too
+//! old. It takes the changed keys together with one image, and reads the values from that image, so an update
+//! is consistent and never out of date. A slow worker costs a bounded set of keys and blocks no other. After a
+//! leader change, a worker that is up to date costs one map lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,22 +21,22 @@ const REMEMBERED_MAX: usize = 131_072;
 /// Changes that this replica has applied are heard about this much later.
 const LAG: Duration = Duration::from_millis(1);
 
-/// See the module.
+/// The unsent changes of all subscribed workers.
 #[derive(Debug, Default)]
-pub(crate) struct Untold {
+pub(crate) struct PendingUpdates {
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// Which changes were heard; `None` before the first.
-    heard: Option<Heard>,
-    listeners: BTreeMap<WorkerId, Waiting>,
+    heard: Option<SeenChanges>,
+    subscriptions: BTreeMap<WorkerId, WorkerBacklog>,
     last_number: u64,
 }
 
 #[derive(Debug)]
-struct Heard {
+struct SeenChanges {
     /// All after this revision,
     after: Revision,
     /// up to this one,
@@ -50,18 +49,18 @@ struct Heard {
     refreshed: Revision,
 }
 
-/// What a state still knows of the time before it.
+/// The changes that an image still has in its history.
 #[derive(Debug)]
-pub(crate) struct Past {
+pub(crate) struct RecentHistory {
     /// It knows all changes after this one,
     pub(crate) after: Revision,
     /// and of those the last one of each worker's.
     pub(crate) last: BTreeMap<WorkerId, Revision>,
 }
 
-/// What one worker has yet to be told.
+/// The changes that one worker has not been sent yet.
 #[derive(Debug)]
-struct Waiting {
+struct WorkerBacklog {
     number: u64,
     wake: Arc<Notify>,
     /// It is told of no state before this one.
@@ -74,32 +73,32 @@ struct Waiting {
     word: bool,
     /// Works of which it has said that they ended, after the state that it is being told.
     ended: BTreeSet<Work>,
-    sight: Sight,
+    sight: SearchedView,
 }
 
-/// By which state a worker searches the shards that it leads.
+/// The revision of the views by which a worker searches its shards.
 #[derive(Debug, Default)]
-struct Sight {
+struct SearchedView {
     /// It is being told something.
-    telling: bool,
+    update: bool,
     /// The last views that it was told,
     told: Revision,
     /// and those that it has said it searches by.
     seen: Revision,
 }
 
-/// A worker's ear. Dropping it ends the listening.
+/// A worker's subscription to its updates. Dropping it unsubscribes.
 #[derive(Debug)]
-pub(crate) struct Listener {
-    all: Arc<Untold>,
+pub(crate) struct Subscription {
+    all: Arc<PendingUpdates>,
     worker: WorkerId,
     number: u64,
     wake: Arc<Notify>,
 }
 
-/// What a worker is to be told now.
+/// The changes to send to a worker now, and the image to read them from.
 #[derive(Debug)]
-pub(crate) struct Telling {
+pub(crate) struct Update {
     /// Everything, and not only what is new.
     pub(crate) anew: bool,
     pub(crate) news: BTreeSet<WorkNews>,
@@ -109,8 +108,8 @@ pub(crate) struct Telling {
     pub(crate) until: Revision,
 }
 
-impl Waiting {
-    fn has_news(&self) -> bool {
+impl WorkerBacklog {
+    fn has_changes(&self) -> bool {
         self.anew || self.word || !self.news.is_empty()
     }
 
@@ -120,13 +119,13 @@ impl Waiting {
         } else if !self.anew {
             self.news.insert(news);
             if self.news.len() > WAITING_MAX {
-                self.begin_anew();
+                self.restart();
             }
         }
         self.wake.notify_one();
     }
 
-    fn begin_anew(&mut self) {
+    fn restart(&mut self) {
         self.anew = true;
         self.news.clear();
         self.wake.notify_one();
@@ -134,12 +133,12 @@ impl Waiting {
 
     /// The state by which it searches at least, when `until` is the newest.
     fn searches_by(&self, until: Revision) -> Revision {
-        let knows_all = !self.has_news() && !self.sight.telling && self.sight.told <= self.sight.seen;
+        let knows_all = !self.has_changes() && !self.sight.update && self.sight.told <= self.sight.seen;
         if knows_all { until } else { self.sight.seen }
     }
 }
 
-impl Heard {
+impl SeenChanges {
     /// Whether somebody who knows everything up to `revision` has missed nothing so far.
     fn covers(&self, worker: WorkerId, revision: Revision) -> bool {
         let last = self.last.get(&worker).copied().unwrap_or_default();
@@ -147,29 +146,31 @@ impl Heard {
     }
 }
 
-impl Untold {
+impl PendingUpdates {
     fn lock(&self) -> MutexGuard<'_, State> {
         // Nothing panics while it holds the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes are heard from now on, all after the `until` of this state; `past` has those before.
-    pub(crate) fn begin(&self, image: Image, until: Revision, past: Past) {
+    pub(crate) fn begin(&self, image: Image, until: Revision, past: RecentHistory) {
         let mut state = self.lock();
-        state.heard = Some(Heard {
+        state.heard = Some(SeenChanges {
             after: past.after,
             until,
             image: image.without_history(),
             last: past.last,
             refreshed: until,
         });
-        state.listeners.values_mut().for_each(Waiting::begin_anew);
+        state.subscriptions.values_mut().for_each(WorkerBacklog::restart);
     }
 
     /// The next changes, all up to the `until` of this state, as news with their revisions.
     pub(crate) fn hear(&self, news: Vec<(Revision, WorkerId, WorkNews)>, image: Image, until: Revision) {
         let mut state = self.lock();
-        let State { heard, listeners, .. } = &mut *state;
+        let State {
+            heard, subscriptions, ..
+        } = &mut *state;
         let Some(heard) = heard else {
             return;
         };
@@ -177,7 +178,7 @@ impl Untold {
         (heard.until, heard.image) = (until, image.without_history());
         for (revision, worker, news) in news {
             heard.last.insert(worker, revision);
-            if let Some(waiting) = listeners.get_mut(&worker) {
+            if let Some(waiting) = subscriptions.get_mut(&worker) {
                 waiting.hear(news);
             }
         }
@@ -188,7 +189,7 @@ impl Untold {
         // A replica that starts now knows the past from here on. If it leads later, whoever knows less has to be told everything.
         if floor > heard.refreshed {
             heard.refreshed = heard.until;
-            listeners
+            subscriptions
                 .values_mut()
                 .for_each(|waiting| waiting.hear(WorkNews::Worker));
         }
@@ -196,13 +197,18 @@ impl Untold {
 
     /// Listens for a worker that knows everything up to `knows`, and is to be told of no state before `from`; whoever listened for
     /// it before hears no more.
-    pub(crate) fn listen(self: &Arc<Self>, worker: WorkerId, knows: Revision, from: Revision) -> Listener {
+    pub(crate) fn subscribe(
+        self: &Arc<Self>,
+        worker: WorkerId,
+        knows: Revision,
+        from: Revision,
+    ) -> Subscription {
         let mut state = self.lock();
         state.last_number += 1;
         let (number, wake) = (state.last_number, Arc::new(Notify::new()));
         let heard = state.heard.as_ref();
         let anew = knows == Revision(0) || !heard.is_some_and(|heard| heard.covers(worker, knows));
-        let waiting = Waiting {
+        let waiting = WorkerBacklog {
             number,
             wake: Arc::clone(&wake),
             from,
@@ -211,13 +217,13 @@ impl Untold {
             // Also who knows everything is told so.
             word: true,
             ended: BTreeSet::new(),
-            sight: Sight {
+            sight: SearchedView {
                 seen: if anew { Revision(0) } else { knows },
-                ..Sight::default()
+                ..SearchedView::default()
             },
         };
-        state.listeners.insert(worker, waiting);
-        Listener {
+        state.subscriptions.insert(worker, waiting);
+        Subscription {
             all: Arc::clone(self),
             worker,
             number,
@@ -226,22 +232,25 @@ impl Untold {
     }
 }
 
-impl Listener {
+impl Subscription {
     pub(crate) fn worker(&self) -> WorkerId {
         self.worker
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut Waiting, &Heard) -> Option<T>) -> Option<T> {
+    fn with<T>(&self, act: impl FnOnce(&mut WorkerBacklog, &SeenChanges) -> Option<T>) -> Option<T> {
         let mut state = self.all.lock();
-        let State { heard, listeners, .. } = &mut *state;
-        let waiting = listeners.get_mut(&self.worker)?;
+        let State {
+            heard, subscriptions, ..
+        } = &mut *state;
+        let waiting = subscriptions.get_mut(&self.worker)?;
         (waiting.number == self.number).then(|| act(waiting, heard.as_ref()?))?
     }
 
     /// Waits until there is something to tell. Cancel-safe.
     pub(crate) async fn news(&self) {
-        let look =
-            |waiting: &mut Waiting, heard: &Heard| waiting.has_news().then_some(heard.until >= waiting.from);
+        let look = |waiting: &mut WorkerBacklog, heard: &SeenChanges| {
+            waiting.has_changes().then_some(heard.until >= waiting.from)
+        };
         loop {
             match self.with(look) {
                 Some(true) => return,
@@ -252,14 +261,14 @@ impl Listener {
     }
 
     /// Takes what is to be told now. Once all of it was told, [`Self::told`] is to be called.
-    pub(crate) fn take(&self) -> Option<Telling> {
+    pub(crate) fn take(&self) -> Option<Update> {
         self.with(|waiting, heard| {
-            if !waiting.has_news() || heard.until < waiting.from {
+            if !waiting.has_changes() || heard.until < waiting.from {
                 return None;
             }
-            (waiting.word, waiting.sight.telling) = (false, true);
+            (waiting.word, waiting.sight.update) = (false, true);
             waiting.ended.clear();
-            Some(Telling {
+            Some(Update {
                 anew: std::mem::take(&mut waiting.anew),
                 news: std::mem::take(&mut waiting.news),
                 image: heard.image.clone(),
@@ -271,7 +280,7 @@ impl Listener {
     /// Everything that was taken was told; when views of shards were in it, `view` is their state.
     pub(crate) fn told(&self, view: Option<Revision>) {
         self.with(|waiting, _| {
-            waiting.sight.telling = false;
+            waiting.sight.update = false;
             waiting.sight.told = view.unwrap_or(waiting.sight.told);
             Some(())
         });
@@ -292,13 +301,15 @@ impl Listener {
         let Some(heard) = &state.heard else {
             return false;
         };
-        leaders.iter().all(|leader| match state.listeners.get(leader) {
-            Some(waiting) => waiting.searches_by(heard.until) >= since,
-            None => heard
-                .image
-                .worker(*leader)
-                .is_none_or(|worker| worker.session.is_none()),
-        })
+        leaders
+            .iter()
+            .all(|leader| match state.subscriptions.get(leader) {
+                Some(waiting) => waiting.searches_by(heard.until) >= since,
+                None => heard
+                    .image
+                    .worker(*leader)
+                    .is_none_or(|worker| worker.session.is_none()),
+            })
     }
 
     /// The worker is to be told how it stands with these, whether that has changed or not, from no state before `from`.
@@ -320,16 +331,16 @@ impl Listener {
     }
 }
 
-impl Drop for Listener {
+impl Drop for Subscription {
     fn drop(&mut self) {
         let mut state = self.all.lock();
-        let listens = state.listeners.get(&self.worker);
+        let listens = state.subscriptions.get(&self.worker);
         if listens.is_some_and(|waiting| waiting.number == self.number) {
-            state.listeners.remove(&self.worker);
+            state.subscriptions.remove(&self.worker);
         }
     }
 }
 
 #[cfg(test)]
-#[path = "untold_tests.rs"]
+#[path = "pending_updates_tests.rs"]
 mod tests;

@@ -1,9 +1,7 @@
-//! Tells one worker what it is to hold, and the leaders of shards where to search, message after message.
+//! Sends one worker its assignments and shard views.
 //!
-//! Promises: all that is told up to a revision comes from one state, which is held until the last of it is said. A segment that has
-//! moved, or was replaced, stays with its node until the leaders of its shard have said that they search elsewhere: so moving
-//! leaves no gap. Left out on purpose: when there is something to tell ([`super::untold`]), and how it is put into messages
-//! ([`super::round`]).
+//! All messages up to a revision come from one image. A segment that has moved or was replaced is released
+//! only after the leaders of its shard report that they search the new location, so searches see no gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,8 +11,8 @@ use quorate_replica::machine::{Assignment, Image, Work, WorkerId};
 use quorate_types::Revision;
 use tokio::time::{Instant, sleep};
 
-use super::round::Round;
-use super::untold::Listener;
+use super::pending_updates::Subscription;
+use super::update_batch::UpdateBatch;
 
 /// Changes come in crowds: whoever is told of one waits this long for the next.
 const GATHER: Duration = Duration::from_millis(2);
@@ -23,19 +21,19 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Leaders that have not said so after this long are not waited for.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// Produces the update messages of one worker.
 #[derive(Debug)]
-pub(crate) struct Teller {
-    listener: Listener,
-    round: Option<Round>,
-    kept: Kept,
+pub(crate) struct Notifier {
+    subscription: Subscription,
+    round: Option<UpdateBatch>,
+    kept: DeferredReleases,
     /// The worker was told everything up to here.
     knows: Revision,
 }
 
-/// Segments that the worker is to let go of and was not told to yet.
+/// Segments that the worker must release, but has not been told to yet.
 #[derive(Debug, Default)]
-struct Kept {
+struct DeferredReleases {
     searched: BTreeMap<Work, Searched>,
     /// Nobody searches these there any more: the worker is to be told now.
     over: BTreeSet<Work>,
@@ -49,9 +47,15 @@ struct Searched {
     patience: Instant,
 }
 
-impl Kept {
+impl DeferredReleases {
     /// Whether the worker keeps for now what it was given.
-    fn keeps(&mut self, listener: &Listener, image: &Image, until: Revision, given: &Assignment) -> bool {
+    fn keeps(
+        &mut self,
+        subscription: &Subscription,
+        image: &Image,
+        until: Revision,
+        given: &Assignment,
+    ) -> bool {
         let work = given.work;
         if !given.release || self.over.contains(&work) {
             self.searched.remove(&work);
@@ -61,13 +65,13 @@ impl Kept {
             return true;
         }
         let leaders = match work {
-            Work::QuerySegment { .. } if is_served(image, listener.worker(), given) => {
+            Work::QuerySegment { .. } if is_served(image, subscription.worker(), given) => {
                 image.shard_of(work).map(|shard| image.leaders(shard))
             }
             _ => None,
         };
         let leaders = leaders.unwrap_or_default();
-        if listener.search_by(&leaders, until) {
+        if subscription.search_by(&leaders, until) {
             return false;
         }
         let searched = Searched {
@@ -80,10 +84,10 @@ impl Kept {
     }
 
     /// Finds those that nobody searches there any more.
-    fn look(&mut self, listener: &Listener) {
+    fn look(&mut self, subscription: &Subscription) {
         let now = Instant::now();
         let over = |searched: &Searched| {
-            now >= searched.patience || listener.search_by(&searched.leaders, searched.since)
+            now >= searched.patience || subscription.search_by(&searched.leaders, searched.since)
         };
         let over = self.searched.extract_if(.., |_, searched| over(searched));
         self.over.extend(over.map(|(work, _)| work));
@@ -98,18 +102,18 @@ fn is_served(image: &Image, worker: WorkerId, given: &Assignment) -> bool {
     session.is_some_and(|session| session.epoch == given.held_epoch)
 }
 
-impl Teller {
-    pub(crate) fn new(listener: Listener, knows: Revision) -> Self {
+impl Notifier {
+    pub(crate) fn new(subscription: Subscription, knows: Revision) -> Self {
         Self {
-            listener,
+            subscription,
             round: None,
-            kept: Kept::default(),
+            kept: DeferredReleases::default(),
             knows,
         }
     }
 
     pub(crate) fn worker(&self) -> WorkerId {
-        self.listener.worker()
+        self.subscription.worker()
     }
 
     /// Waits until there is something to tell. Cancel-safe.
@@ -118,7 +122,7 @@ impl Teller {
             return;
         }
         let news = async {
-            self.listener.news().await;
+            self.subscription.news().await;
             sleep(GATHER).await;
         };
         tokio::select! {
@@ -129,41 +133,41 @@ impl Teller {
 
     /// The worker waits for word of these, which is not to come from a state before `from`.
     pub(crate) fn again(&self, works: impl IntoIterator<Item = Work>, from: Revision) {
-        self.listener.again(works, from);
+        self.subscription.again(works, from);
     }
 
     /// The worker searches by these views.
     pub(crate) fn seen(&self, view: u64) {
-        self.listener.seen(Revision(view));
+        self.subscription.seen(Revision(view));
     }
 
     /// The next message; `None` when there is nothing to tell after all.
     pub(crate) fn next(&mut self) -> Option<v1::Assignments> {
         let Self {
-            listener,
+            subscription,
             round,
             kept,
             knows,
         } = self;
-        let mut telling = match round.take() {
-            Some(telling) => telling,
+        let mut update = match round.take() {
+            Some(update) => update,
             None => {
-                kept.look(listener);
+                kept.look(subscription);
                 if !kept.over.is_empty() {
-                    listener.again(kept.over.iter().copied(), Revision(0));
+                    subscription.again(kept.over.iter().copied(), Revision(0));
                 }
-                Round::new(listener.worker(), listener.take()?)
+                UpdateBatch::new(subscription.worker(), subscription.take()?)
             }
         };
-        let until = telling.until();
-        let keeps = |image: &Image, given: &Assignment| kept.keeps(listener, image, until, given);
-        let mut told = telling.next(&listener.ended(), keeps);
-        if !telling.is_over() {
-            *round = Some(telling);
+        let until = update.until();
+        let keeps = |image: &Image, given: &Assignment| kept.keeps(subscription, image, until, given);
+        let mut told = update.next(&subscription.ended(), keeps);
+        if !update.is_over() {
+            *round = Some(update);
             return Some(told);
         }
-        let view = telling.has_views().then_some(until);
-        listener.told(view);
+        let view = update.has_views().then_some(until);
+        subscription.told(view);
         told.view = view.map_or(0, |view| view.0);
         kept.over.clear();
         // Whoever resumes elsewhere is still to be told of what it keeps.

@@ -21,20 +21,20 @@ fn image() -> Image {
 }
 
 /// Nobody had news before `until`, or it is forgotten.
-fn forgotten(until: u64) -> Past {
-    Past {
+fn forgotten(until: u64) -> RecentHistory {
+    RecentHistory {
         after: Revision(until),
         last: BTreeMap::new(),
     }
 }
 
-fn begun(until: u64) -> Arc<Untold> {
-    let all = Arc::new(Untold::default());
+fn begun(until: u64) -> Arc<PendingUpdates> {
+    let all = Arc::new(PendingUpdates::default());
     all.begin(image(), Revision(until), forgotten(until));
     all
 }
 
-fn change(all: &Untold, revision: u64, worker: WorkerId, shards: impl IntoIterator<Item = u32>) {
+fn change(all: &PendingUpdates, revision: u64, worker: WorkerId, shards: impl IntoIterator<Item = u32>) {
     let news = shards.into_iter().map(|shard| {
         let news = WorkNews::Work(channel(shard));
         (Revision(revision), worker, news)
@@ -43,15 +43,15 @@ fn change(all: &Untold, revision: u64, worker: WorkerId, shards: impl IntoIterat
 }
 
 /// What is told next: everything, or these shards; and up to where the worker knows everything then.
-fn told(listener: &Listener) -> Option<(Option<Vec<u32>>, u64)> {
-    let telling = listener.take()?;
-    listener.told(None);
-    let shards = telling.news.iter().map(|news| match news {
+fn told(subscription: &Subscription) -> Option<(Option<Vec<u32>>, u64)> {
+    let update = subscription.take()?;
+    subscription.told(None);
+    let shards = update.news.iter().map(|news| match news {
         WorkNews::Work(Work::DataChannel { shard, .. }) => *shard,
         other => panic!("{other:?}"),
     });
     let shards = shards.collect();
-    Some(((!telling.anew).then_some(shards), telling.until.0))
+    Some(((!update.anew).then_some(shards), update.until.0))
 }
 
 #[test]
@@ -69,21 +69,21 @@ fn who_knows_everything_is_told_nothing_and_who_does_not_everything() {
         ("ahead of us", 31, nothing),
     ];
     for (name, knows, want) in cases {
-        let listener = all.listen(W, Revision(knows), Revision(0));
-        assert_eq!(told(&listener), want, "{name}");
-        assert_eq!(told(&listener), None, "{name}: once");
+        let subscription = all.subscribe(W, Revision(knows), Revision(0));
+        assert_eq!(told(&subscription), want, "{name}");
+        assert_eq!(told(&subscription), None, "{name}: once");
     }
-    let early = Arc::new(Untold::default());
-    let listener = early.listen(W, Revision(5), Revision(0));
-    assert_eq!(told(&listener), None, "nothing is known yet");
+    let early = Arc::new(PendingUpdates::default());
+    let subscription = early.subscribe(W, Revision(5), Revision(0));
+    assert_eq!(told(&subscription), None, "nothing is known yet");
     early.begin(image(), Revision(6), forgotten(6));
-    assert_eq!(told(&listener), Some((None, 6)));
+    assert_eq!(told(&subscription), Some((None, 6)));
 }
 
 #[test]
 fn what_a_replica_remembers_from_before_it_began_counts() {
-    let all = Arc::new(Untold::default());
-    let past = Past {
+    let all = Arc::new(PendingUpdates::default());
+    let past = RecentHistory {
         after: Revision(3),
         last: BTreeMap::from([(W, Revision(5))]),
     };
@@ -96,8 +96,8 @@ fn what_a_replica_remembers_from_before_it_began_counts() {
         ("less than is remembered", OTHER, 2, anew),
     ];
     for (name, worker, knows, want) in cases {
-        let listener = all.listen(worker, Revision(knows), Revision(0));
-        assert_eq!(told(&listener), want, "{name}");
+        let subscription = all.subscribe(worker, Revision(knows), Revision(0));
+        assert_eq!(told(&subscription), want, "{name}");
     }
 }
 
@@ -132,74 +132,74 @@ fn who_has_no_news_for_long_is_given_word() {
     let image = image_without_a_past();
     let (floor, now) = (image.history_floor(), image.revision());
     let all = begun(floor.0 - 1);
-    let listener = all.listen(W, Revision(floor.0 - 1), Revision(0));
-    assert_eq!(told(&listener), Some((Some(vec![]), floor.0 - 1)));
+    let subscription = all.subscribe(W, Revision(floor.0 - 1), Revision(0));
+    assert_eq!(told(&subscription), Some((Some(vec![]), floor.0 - 1)));
     all.hear(Vec::new(), image.clone(), now);
     assert_eq!(
-        told(&listener),
+        told(&subscription),
         Some((Some(vec![]), now.0)),
         "whoever begins now knows nothing of the time before"
     );
     all.hear(Vec::new(), image, now.next());
-    assert_eq!(told(&listener), None, "once");
+    assert_eq!(told(&subscription), None, "once");
 }
 
 #[test]
 fn changes_wait_in_a_bounded_set() {
     let all = begun(1);
-    let listener = all.listen(W, Revision(1), Revision(0));
-    assert_eq!(told(&listener), Some((Some(vec![]), 1)));
+    let subscription = all.subscribe(W, Revision(1), Revision(0));
+    assert_eq!(told(&subscription), Some((Some(vec![]), 1)));
     change(&all, 2, W, [3, 1]);
     change(&all, 3, OTHER, [7]);
     change(&all, 4, W, [1, 2]);
-    assert_eq!(told(&listener), Some((Some(vec![1, 2, 3]), 4)));
+    assert_eq!(told(&subscription), Some((Some(vec![1, 2, 3]), 4)));
     change(&all, 5, W, 0..=4_096);
-    assert_eq!(told(&listener), Some((None, 5)));
-    assert_eq!(told(&listener), None);
+    assert_eq!(told(&subscription), Some((None, 5)));
+    assert_eq!(told(&subscription), None);
 }
 
 #[test]
 fn nobody_is_told_of_a_state_that_is_behind_what_it_did() {
     let all = begun(1);
-    let listener = all.listen(W, Revision(1), Revision(2));
-    assert_eq!(told(&listener), None, "its session is not in it yet");
+    let subscription = all.subscribe(W, Revision(1), Revision(2));
+    assert_eq!(told(&subscription), None, "its session is not in it yet");
     change(&all, 2, OTHER, [1]);
-    assert_eq!(told(&listener), Some((Some(vec![]), 2)));
-    listener.again([channel(3)], Revision(4));
+    assert_eq!(told(&subscription), Some((Some(vec![]), 2)));
+    subscription.again([channel(3)], Revision(4));
     change(&all, 3, W, [1]);
-    assert_eq!(told(&listener), None, "its report is not in it yet");
+    assert_eq!(told(&subscription), None, "its report is not in it yet");
     change(&all, 4, OTHER, [1]);
-    assert_eq!(told(&listener), Some((Some(vec![1, 3]), 4)));
+    assert_eq!(told(&subscription), Some((Some(vec![1, 3]), 4)));
 }
 
 #[test]
 fn a_later_listener_takes_over() {
     let all = begun(1);
-    let old = all.listen(W, Revision(0), Revision(0));
-    let new = all.listen(W, Revision(0), Revision(0));
+    let old = all.subscribe(W, Revision(0), Revision(0));
+    let new = all.subscribe(W, Revision(0), Revision(0));
     assert!(old.take().is_none());
     drop(old);
     assert!(new.take().is_some());
     drop(new);
-    assert!(all.lock().listeners.is_empty());
+    assert!(all.lock().subscriptions.is_empty());
 }
 
 #[test]
 fn a_leader_searches_by_what_it_has_seen() {
     let all = begun(1);
-    let node = all.listen(OTHER, Revision(1), Revision(0));
+    let node = all.subscribe(OTHER, Revision(1), Revision(0));
     let search = |since| node.search_by(&[W], Revision(since));
     assert!(search(9), "there is no such worker");
-    let leader = all.listen(W, Revision(1), Revision(0));
+    let leader = all.subscribe(W, Revision(1), Revision(0));
     assert!(search(1) && !search(2), "it knows what it knew when it resumed");
     assert!(told(&leader).is_some());
     change(&all, 5, OTHER, [1]);
     assert!(search(5), "nothing of it was news to the leader");
     change(&all, 6, W, [1]);
     assert!(!search(6), "it was not told");
-    let telling = leader.take().expect("news");
+    let update = leader.take().expect("news");
     assert!(!search(6), "it is being told");
-    leader.told(Some(telling.until));
+    leader.told(Some(update.until));
     assert!(!search(6), "it has not said that it searches so");
     leader.seen(Revision(99));
     assert!(search(6));
