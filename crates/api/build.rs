@@ -5,6 +5,9 @@ use std::path::PathBuf;
 
 use prost::Message;
 
+#[path = "build/method_lists.rs"]
+mod method_lists;
+
 const SERVICES: &[&str] = &[
     "client",
     "cluster",
@@ -40,6 +43,10 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    std::fs::write(
+        out.join("method_lists.rs"),
+        method_lists::generate(&descriptors.file)?,
+    )?;
     tonic_prost_build::configure()
         .btree_map(".")
         .codec_path("crate::LeanCodec")

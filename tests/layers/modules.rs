@@ -12,7 +12,7 @@ const MODULE_ORDER: &[(&str, &[&str])] = &[
         // Connections.
         "error", "status_text", "credentials", "login", "transport", "topology",
         // Calls and retries.
-        "call", "write_request", "request_ids", "core", "handle", "pages", "range_batcher",
+        "call", "write_request", "request_ids", "core", "handle", "pages", "range_batcher", "methods",
         // Services.
         "root", "stale", "data", "query", "indexes", "workers", "cluster", "snapshots", "ids", "timestamps",
         "writes", "watch", "catalog", "assignments", "session",

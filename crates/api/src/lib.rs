@@ -53,5 +53,8 @@ mod google {
     tonic::include_proto!("google.rpc");
 }
 
+// The macros `with_methods!` and `with_streamed_writes!`.
+include!(concat!(env!("OUT_DIR"), "/method_lists.rs"));
+
 /// The compiled protos, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -5,6 +5,7 @@ use quorate_api::v1;
 
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::methods::methods;
 use crate::pages::rows;
 
 /// The `Data` service: segments and channels. It identifies collections by id. Reads are linearizable, and
@@ -14,72 +15,9 @@ pub struct Data {
     handle: Handle,
 }
 
-macro_rules! writes {
-    ($($(#[$doc:meta])* $method:ident($request:ident) -> $answer:ident;)*) => {
-        impl Data {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// See [`Error`].
-                pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.handle.write(request).await
-                }
-            )*
-        }
-    };
-}
-
-macro_rules! reads {
-    ($($(#[$doc:meta])* $method:ident($request:ident) -> $answer:ident, $name:literal;)*) => {
-        impl Data {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// See [`Error`].
-                pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.handle.read(concat!("/quorate.v1.Data/", $name), request).await
-                }
-            )*
-        }
-    };
-}
-
-writes! {
-    /// Reserves rows in growing segments.
-    assign_segment(AssignSegmentRequest) -> AssignSegmentResponse;
-    /// Seals growing segments of a collection, so that their data nodes flush them.
-    flush(FlushRequest) -> FlushResponse;
-    /// Seals the growing segments of all collections.
-    flush_all(FlushAllRequest) -> FlushAllResponse;
-    /// Records the binlogs that a data node has written.
-    save_binlog_paths(SaveBinlogPathsRequest) -> SaveBinlogPathsResponse;
-    /// Records how far a data node has consumed its channels.
-    update_channel_checkpoint(UpdateChannelCheckpointRequest) -> UpdateChannelCheckpointResponse;
-    /// Atomically replaces segments with compacted segments that hold the same rows.
-    complete_compaction(CompleteCompactionRequest) -> CompleteCompactionResponse;
-    /// Drops segments.
-    drop_segments(DropSegmentsRequest) -> DropSegmentsResponse;
-}
-
-reads! {
-    /// Returns whether a flush is complete.
-    get_flush_state(GetFlushStateRequest) -> GetFlushStateResponse, "GetFlushState";
-    /// Returns segments by id, with their binlogs.
-    get_segment_info(GetSegmentInfoRequest) -> GetSegmentInfoResponse, "GetSegmentInfo";
-    /// One page of a collection's segments; see [`Data::list_segments_all`].
-    list_segments(ListSegmentsRequest) -> ListSegmentsResponse, "ListSegments";
-    /// Returns the segment, row and byte totals of a collection or partition.
-    get_collection_statistics(GetCollectionStatisticsRequest) -> GetCollectionStatisticsResponse,
-        "GetCollectionStatistics";
-    /// One page of the channels; see [`Data::list_channels_all`].
-    list_channels(ListChannelsRequest) -> ListChannelsResponse, "ListChannels";
-    /// Returns what a data node needs to resume consuming a channel.
-    get_recovery_info(GetRecoveryInfoRequest) -> GetRecoveryInfoResponse, "GetRecoveryInfo";
-}
-
 impl Data {
+    quorate_api::with_methods!(Data, methods);
+
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle }
     }

@@ -5,6 +5,7 @@ use quorate_api::v1;
 
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::methods::methods;
 use crate::pages::rows;
 
 /// The `Index` service. An empty database name means "default".
@@ -13,61 +14,9 @@ pub struct Indexes {
     handle: Handle,
 }
 
-macro_rules! writes {
-    ($($(#[$doc:meta])* $method:ident($request:ident) -> $answer:ident;)*) => {
-        impl Indexes {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// See [`Error`].
-                pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.handle.write(request).await
-                }
-            )*
-        }
-    };
-}
-
-macro_rules! reads {
-    ($($(#[$doc:meta])* $method:ident($request:ident) -> $answer:ident, $name:literal;)*) => {
-        impl Indexes {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// See [`Error`].
-                pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.handle.read(concat!("/quorate.v1.Index/", $name), request).await
-                }
-            )*
-        }
-    };
-}
-
-writes! {
-    /// Creates an index; index nodes build it afterwards.
-    create_index(CreateIndexRequest) -> CreateIndexResponse;
-    /// Changes an index's serving parameters, and retries the builds that failed permanently.
-    alter_index(AlterIndexRequest) -> AlterIndexResponse;
-    /// Drops an index. If it does not exist, the call succeeds with `existed` false.
-    drop_index(DropIndexRequest) -> DropIndexResponse;
-}
-
-reads! {
-    /// Returns an index by name.
-    describe_index(DescribeIndexRequest) -> DescribeIndexResponse, "DescribeIndex";
-    /// One page of a collection's indexes; see [`Indexes::list_indexes_all`].
-    list_indexes(ListIndexesRequest) -> ListIndexesResponse, "ListIndexes";
-    /// Returns the build progress of an index.
-    get_index_build_progress(GetIndexBuildProgressRequest) -> GetIndexBuildProgressResponse, "GetIndexBuildProgress";
-    /// Returns one page of an index's build states, one for each segment.
-    get_segment_index_state(GetSegmentIndexStateRequest) -> GetSegmentIndexStateResponse, "GetSegmentIndexState";
-    /// Returns the build progress of all indexes of a collection.
-    get_index_statistics(GetIndexStatisticsRequest) -> GetIndexStatisticsResponse, "GetIndexStatistics";
-}
-
 impl Indexes {
+    quorate_api::with_methods!(Index, methods);
+
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle }
     }

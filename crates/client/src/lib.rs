@@ -43,6 +43,7 @@ mod handle;
 mod ids;
 mod indexes;
 mod login;
+mod methods;
 mod pages;
 mod query;
 mod range_batcher;

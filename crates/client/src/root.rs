@@ -5,6 +5,7 @@ use quorate_api::v1;
 
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::methods::methods;
 use crate::pages::rows;
 
 /// The `Root` service: databases, collections, partitions and aliases. An empty database name means
@@ -14,94 +15,9 @@ pub struct Root {
     handle: Handle,
 }
 
-macro_rules! writes {
-    ($($(#[$doc:meta])* $method:ident($request:ident) -> $answer:ident;)*) => {
-        impl Root {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// See [`Error`].
-                pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.handle.write(request).await
-                }
-            )*
-        }
-    };
-}
-
-macro_rules! reads {
-    ($($(#[$doc:meta])* $method:ident($request:ident) -> $answer:ident, $name:literal;)*) => {
-        impl Root {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// See [`Error`].
-                pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.handle.read(concat!("/quorate.v1.Root/", $name), request).await
-                }
-            )*
-        }
-    };
-}
-
-writes! {
-    /// Creates a database.
-    create_database(CreateDatabaseRequest) -> CreateDatabaseResponse;
-    /// Drops a database; rejected if it still has collections.
-    drop_database(DropDatabaseRequest) -> DropDatabaseResponse;
-    /// Sets and removes properties of a database.
-    alter_database(AlterDatabaseRequest) -> AlterDatabaseResponse;
-    /// Creates a collection.
-    create_collection(CreateCollectionRequest) -> CreateCollectionResponse;
-    /// Drops a collection by name, not by alias. If it does not exist, the call succeeds with `existed`
-    /// false.
-    drop_collection(DropCollectionRequest) -> DropCollectionResponse;
-    /// Sets and removes properties of a collection, or changes its description.
-    alter_collection(AlterCollectionRequest) -> AlterCollectionResponse;
-    /// Renames a collection, or moves it to another database.
-    rename_collection(RenameCollectionRequest) -> RenameCollectionResponse;
-    /// Creates a partition.
-    create_partition(CreatePartitionRequest) -> CreatePartitionResponse;
-    /// Drops a partition.
-    drop_partition(DropPartitionRequest) -> DropPartitionResponse;
-    /// Creates an alias.
-    create_alias(CreateAliasRequest) -> CreateAliasResponse;
-    /// Drops an alias.
-    drop_alias(DropAliasRequest) -> DropAliasResponse;
-    /// Points an existing alias at another collection.
-    alter_alias(AlterAliasRequest) -> AlterAliasResponse;
-}
-
-reads! {
-    /// One database.
-    describe_database(DescribeDatabaseRequest) -> DescribeDatabaseResponse, "DescribeDatabase";
-    /// Whether a database exists.
-    has_database(HasDatabaseRequest) -> HasDatabaseResponse, "HasDatabase";
-    /// One page of the databases; see [`Root::list_databases_all`].
-    list_databases(ListDatabasesRequest) -> ListDatabasesResponse, "ListDatabases";
-    /// One collection, by name, alias or id.
-    describe_collection(DescribeCollectionRequest) -> DescribeCollectionResponse, "DescribeCollection";
-    /// Whether a collection of that name or alias exists.
-    has_collection(HasCollectionRequest) -> HasCollectionResponse, "HasCollection";
-    /// One page of a database's collections; see [`Root::list_collections_all`].
-    list_collections(ListCollectionsRequest) -> ListCollectionsResponse, "ListCollections";
-    /// One partition.
-    describe_partition(DescribePartitionRequest) -> DescribePartitionResponse, "DescribePartition";
-    /// Whether a partition exists.
-    has_partition(HasPartitionRequest) -> HasPartitionResponse, "HasPartition";
-    /// One page of a collection's partitions; see [`Root::list_partitions_all`].
-    list_partitions(ListPartitionsRequest) -> ListPartitionsResponse, "ListPartitions";
-    /// One alias.
-    describe_alias(DescribeAliasRequest) -> DescribeAliasResponse, "DescribeAlias";
-    /// Whether an alias exists.
-    has_alias(HasAliasRequest) -> HasAliasResponse, "HasAlias";
-    /// One page of the aliases; see [`Root::list_aliases_all`].
-    list_aliases(ListAliasesRequest) -> ListAliasesResponse, "ListAliases";
-}
-
 impl Root {
+    quorate_api::with_methods!(Root, methods);
+
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle }
     }

@@ -29,50 +29,21 @@ pub struct Stale<T> {
     pub leader_contact: Option<Duration>,
 }
 
-macro_rules! reads {
-    ($($(#[$doc:meta])* $method:ident($request:ident) -> $answer:ident, $name:literal;)*) => {
-        impl StaleRoot {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// See [`Error`].
-                pub async fn $method(&self, request: v1::$request) -> Result<Stale<v1::$answer>, Error> {
-                    self.read(concat!("/quorate.v1.StaleRoot/", $name), request).await
-                }
-            )*
+macro_rules! stale_reads {
+    ($($(#[$doc:meta])* read_stale $method:ident $path:literal $request:ident $response:ident;)*) => {$(
+        #[doc = concat!("[`Root::", stringify!($method), "`](crate::Root::", stringify!($method), ") from any replica.")]
+        ///
+        /// # Errors
+        /// See [`Error`].
+        pub async fn $method(&self, request: v1::$request) -> Result<Stale<v1::$response>, Error> {
+            self.read($path, request).await
         }
-    };
-}
-
-reads! {
-    /// One database.
-    describe_database(DescribeDatabaseRequest) -> DescribeDatabaseResponse, "DescribeDatabase";
-    /// Whether a database exists.
-    has_database(HasDatabaseRequest) -> HasDatabaseResponse, "HasDatabase";
-    /// One page of the databases.
-    list_databases(ListDatabasesRequest) -> ListDatabasesResponse, "ListDatabases";
-    /// One collection, by name, alias or id.
-    describe_collection(DescribeCollectionRequest) -> DescribeCollectionResponse, "DescribeCollection";
-    /// Whether a collection of that name or alias exists.
-    has_collection(HasCollectionRequest) -> HasCollectionResponse, "HasCollection";
-    /// One page of a database's collections.
-    list_collections(ListCollectionsRequest) -> ListCollectionsResponse, "ListCollections";
-    /// One partition.
-    describe_partition(DescribePartitionRequest) -> DescribePartitionResponse, "DescribePartition";
-    /// Whether a partition exists.
-    has_partition(HasPartitionRequest) -> HasPartitionResponse, "HasPartition";
-    /// One page of a collection's partitions.
-    list_partitions(ListPartitionsRequest) -> ListPartitionsResponse, "ListPartitions";
-    /// One alias.
-    describe_alias(DescribeAliasRequest) -> DescribeAliasResponse, "DescribeAlias";
-    /// Whether an alias exists.
-    has_alias(HasAliasRequest) -> HasAliasResponse, "HasAlias";
-    /// One page of the aliases.
-    list_aliases(ListAliasesRequest) -> ListAliasesResponse, "ListAliases";
+    )*};
 }
 
 impl StaleRoot {
+    quorate_api::with_methods!(StaleRoot, stale_reads);
+
     pub(crate) fn new(handle: Handle) -> Self {
         let target = Target::Any;
         Self { handle, target }

@@ -6,6 +6,7 @@ use quorate_api::v1;
 
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::methods::methods;
 use crate::pages::rows;
 
 /// The `Workers` service: inspects and controls assignments. Reads are linearizable. Changes are idempotent,
@@ -15,38 +16,9 @@ pub struct Workers {
     handle: Handle,
 }
 
-macro_rules! calls {
-    ($($(#[$doc:meta])* $method:ident($request:ident) -> $answer:ident, $name:literal;)*) => {
-        impl Workers {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// See [`Error`].
-                pub async fn $method(&self, request: v1::$request) -> Result<v1::$answer, Error> {
-                    self.handle.read(concat!("/quorate.v1.Workers/", $name), request).await
-                }
-            )*
-        }
-    };
-}
-
-calls! {
-    /// One page of the workers that accept assignments; see [`Workers::list_all`].
-    list_workers(ListWorkersRequest) -> ListWorkersResponse, "ListWorkers";
-    /// One worker and one page of its assignments; see [`Workers::assignments_all`].
-    describe_worker(DescribeWorkerRequest) -> DescribeWorkerResponse, "DescribeWorker";
-    /// Moves all assignments off a worker before it stops.
-    drain(DrainRequest) -> DrainResponse, "Drain";
-    /// Lets a drained worker receive assignments again.
-    resume(ResumeRequest) -> ResumeResponse, "Resume";
-    /// Moves an assignment to a worker.
-    move_work(MoveWorkRequest) -> MoveWorkResponse, "MoveWork";
-    /// Explains why assignments are on their workers, or what they are waiting for.
-    explain(ExplainRequest) -> ExplainResponse, "Explain";
-}
-
 impl Workers {
+    quorate_api::with_methods!(Workers, methods);
+
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle }
     }

@@ -41,7 +41,7 @@ pub(crate) fn renumbered(write: &v1::write_request::Write, id: v1::RequestId) ->
 }
 
 macro_rules! writes {
-    ($($request:ident -> $answer:ident, $variant:ident, $path:literal;)*) => {
+    ($($field:literal $variant:ident $path:literal $request:ident $answer:ident;)*) => {
         fn set_id(write: &mut v1::write_request::Write, id: v1::RequestId) {
             match write {
                 $(v1::write_request::Write::$variant(write) => write.request = Some(id),)*
@@ -74,44 +74,10 @@ macro_rules! writes {
             }
 
             impl Unary for v1::$request {
-                const PATH: &'static str = concat!("/quorate.v1.", $path);
+                const PATH: &'static str = $path;
             }
         )*
     };
 }
 
-writes! {
-    CreateDatabaseRequest -> CreateDatabaseResponse, CreateDatabase, "Root/CreateDatabase";
-    DropDatabaseRequest -> DropDatabaseResponse, DropDatabase, "Root/DropDatabase";
-    AlterDatabaseRequest -> AlterDatabaseResponse, AlterDatabase, "Root/AlterDatabase";
-    CreateCollectionRequest -> CreateCollectionResponse, CreateCollection, "Root/CreateCollection";
-    DropCollectionRequest -> DropCollectionResponse, DropCollection, "Root/DropCollection";
-    AlterCollectionRequest -> AlterCollectionResponse, AlterCollection, "Root/AlterCollection";
-    RenameCollectionRequest -> RenameCollectionResponse, RenameCollection, "Root/RenameCollection";
-    CreatePartitionRequest -> CreatePartitionResponse, CreatePartition, "Root/CreatePartition";
-    DropPartitionRequest -> DropPartitionResponse, DropPartition, "Root/DropPartition";
-    CreateAliasRequest -> CreateAliasResponse, CreateAlias, "Root/CreateAlias";
-    DropAliasRequest -> DropAliasResponse, DropAlias, "Root/DropAlias";
-    AlterAliasRequest -> AlterAliasResponse, AlterAlias, "Root/AlterAlias";
-    AllocIdRequest -> AllocIdResponse, AllocId, "Ids/AllocID";
-    LoadCollectionRequest -> LoadCollectionResponse, LoadCollection, "Query/LoadCollection";
-    ReleaseCollectionRequest -> ReleaseCollectionResponse, ReleaseCollection, "Query/ReleaseCollection";
-    LoadPartitionsRequest -> LoadPartitionsResponse, LoadPartitions, "Query/LoadPartitions";
-    ReleasePartitionsRequest -> ReleasePartitionsResponse, ReleasePartitions, "Query/ReleasePartitions";
-    CreateResourceGroupRequest -> CreateResourceGroupResponse, CreateResourceGroup, "Query/CreateResourceGroup";
-    DropResourceGroupRequest -> DropResourceGroupResponse, DropResourceGroup, "Query/DropResourceGroup";
-    TransferNodeRequest -> TransferNodeResponse, TransferNode, "Query/TransferNode";
-    TransferReplicaRequest -> TransferReplicaResponse, TransferReplica, "Query/TransferReplica";
-    SuspendBalanceRequest -> SuspendBalanceResponse, SuspendBalance, "Query/SuspendBalance";
-    ResumeBalanceRequest -> ResumeBalanceResponse, ResumeBalance, "Query/ResumeBalance";
-    AssignSegmentRequest -> AssignSegmentResponse, AssignSegment, "Data/AssignSegment";
-    FlushRequest -> FlushResponse, Flush, "Data/Flush";
-    FlushAllRequest -> FlushAllResponse, FlushAll, "Data/FlushAll";
-    SaveBinlogPathsRequest -> SaveBinlogPathsResponse, SaveBinlogPaths, "Data/SaveBinlogPaths";
-    UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse, UpdateChannelCheckpoint, "Data/UpdateChannelCheckpoint";
-    CompleteCompactionRequest -> CompleteCompactionResponse, CompleteCompaction, "Data/CompleteCompaction";
-    DropSegmentsRequest -> DropSegmentsResponse, DropSegments, "Data/DropSegments";
-    CreateIndexRequest -> CreateIndexResponse, CreateIndex, "Index/CreateIndex";
-    AlterIndexRequest -> AlterIndexResponse, AlterIndex, "Index/AlterIndex";
-    DropIndexRequest -> DropIndexResponse, DropIndex, "Index/DropIndex";
-}
+quorate_api::with_streamed_writes!(writes);

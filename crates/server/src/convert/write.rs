@@ -200,7 +200,7 @@ pub(crate) struct Streamed {
 }
 
 macro_rules! streamed {
-    ($($field:literal $variant:ident $request:ident;)*) => {
+    ($($field:literal $variant:ident $path:literal $request:ident $response:ident;)*) => {
         /// Checks a write of a stream.
         pub(crate) fn streamed(write: v1::write_request::Write) -> Result<Streamed, Malformed> {
             use v1::write_request::Write as Wrapped;
@@ -215,41 +215,7 @@ macro_rules! streamed {
     };
 }
 
-streamed! {
-    "create_database" CreateDatabase CreateDatabaseRequest;
-    "drop_database" DropDatabase DropDatabaseRequest;
-    "alter_database" AlterDatabase AlterDatabaseRequest;
-    "create_collection" CreateCollection CreateCollectionRequest;
-    "drop_collection" DropCollection DropCollectionRequest;
-    "alter_collection" AlterCollection AlterCollectionRequest;
-    "rename_collection" RenameCollection RenameCollectionRequest;
-    "create_partition" CreatePartition CreatePartitionRequest;
-    "drop_partition" DropPartition DropPartitionRequest;
-    "create_alias" CreateAlias CreateAliasRequest;
-    "drop_alias" DropAlias DropAliasRequest;
-    "alter_alias" AlterAlias AlterAliasRequest;
-    "alloc_id" AllocId AllocIdRequest;
-    "load_collection" LoadCollection LoadCollectionRequest;
-    "release_collection" ReleaseCollection ReleaseCollectionRequest;
-    "load_partitions" LoadPartitions LoadPartitionsRequest;
-    "release_partitions" ReleasePartitions ReleasePartitionsRequest;
-    "create_resource_group" CreateResourceGroup CreateResourceGroupRequest;
-    "drop_resource_group" DropResourceGroup DropResourceGroupRequest;
-    "transfer_node" TransferNode TransferNodeRequest;
-    "transfer_replica" TransferReplica TransferReplicaRequest;
-    "suspend_balance" SuspendBalance SuspendBalanceRequest;
-    "resume_balance" ResumeBalance ResumeBalanceRequest;
-    "assign_segment" AssignSegment AssignSegmentRequest;
-    "flush" Flush FlushRequest;
-    "flush_all" FlushAll FlushAllRequest;
-    "save_binlog_paths" SaveBinlogPaths SaveBinlogPathsRequest;
-    "update_channel_checkpoint" UpdateChannelCheckpoint UpdateChannelCheckpointRequest;
-    "complete_compaction" CompleteCompaction CompleteCompactionRequest;
-    "drop_segments" DropSegments DropSegmentsRequest;
-    "create_index" CreateIndex CreateIndexRequest;
-    "alter_index" AlterIndex AlterIndexRequest;
-    "drop_index" DropIndex DropIndexRequest;
-}
+quorate_api::with_streamed_writes!(streamed);
 
 #[cfg(test)]
 mod tests {

@@ -30,13 +30,13 @@ pub(crate) struct PendingUpdates {
 #[derive(Debug, Default)]
 struct State {
     /// Which changes were heard; `None` before the first.
-    heard: Option<SeenChanges>,
+    heard: Option<TrackedRevisions>,
     subscriptions: BTreeMap<WorkerId, WorkerBacklog>,
     last_number: u64,
 }
 
 #[derive(Debug)]
-struct SeenChanges {
+struct TrackedRevisions {
     /// All after this revision,
     after: Revision,
     /// up to this one,
@@ -138,7 +138,7 @@ impl WorkerBacklog {
     }
 }
 
-impl SeenChanges {
+impl TrackedRevisions {
     /// Whether somebody who knows everything up to `revision` has missed nothing so far.
     fn covers(&self, worker: WorkerId, revision: Revision) -> bool {
         let last = self.last.get(&worker).copied().unwrap_or_default();
@@ -155,7 +155,7 @@ impl PendingUpdates {
     /// Changes are heard from now on, all after the `until` of this state; `past` has those before.
     pub(crate) fn begin(&self, image: Image, until: Revision, past: RecentHistory) {
         let mut state = self.lock();
-        state.heard = Some(SeenChanges {
+        state.heard = Some(TrackedRevisions {
             after: past.after,
             until,
             image: image.without_history(),
@@ -237,7 +237,7 @@ impl Subscription {
         self.worker
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut WorkerBacklog, &SeenChanges) -> Option<T>) -> Option<T> {
+    fn with<T>(&self, act: impl FnOnce(&mut WorkerBacklog, &TrackedRevisions) -> Option<T>) -> Option<T> {
         let mut state = self.all.lock();
         let State {
             heard, subscriptions, ..
@@ -248,7 +248,7 @@ impl Subscription {
 
     /// Waits until there is something to tell. Cancel-safe.
     pub(crate) async fn news(&self) {
-        let look = |waiting: &mut WorkerBacklog, heard: &SeenChanges| {
+        let look = |waiting: &mut WorkerBacklog, heard: &TrackedRevisions| {
             waiting.has_changes().then_some(heard.until >= waiting.from)
         };
         loop {
