@@ -37,16 +37,21 @@ struct VersionView {
     commit: &'static str,
 }
 
-pub(crate) fn version(arguments: &Version) -> Result<(), Failure> {
+/// The commit that this binary was built from.
+pub(crate) fn commit() -> &'static str {
     // A build without a git checkout sets the first; build.rs sets the second.
     let commits = [option_env!("QUORATE_COMMIT"), option_env!("QUORATE_GIT_COMMIT")];
+    commits
+        .into_iter()
+        .flatten()
+        .find(|commit| !commit.is_empty())
+        .unwrap_or("unknown")
+}
+
+pub(crate) fn version(arguments: &Version) -> Result<(), Failure> {
     let view = VersionView {
         version: env!("CARGO_PKG_VERSION"),
-        commit: commits
-            .into_iter()
-            .flatten()
-            .find(|commit| !commit.is_empty())
-            .unwrap_or("unknown"),
+        commit: commit(),
     };
     let format = arguments.output;
     Output { format }.result(&view, || {

@@ -11,6 +11,7 @@ mod channel;
 mod config;
 mod connect;
 mod dev;
+mod etcd;
 mod exit;
 mod index;
 mod input;
@@ -70,6 +71,8 @@ enum Command {
     Dev(dev::Arguments),
     /// Run one replica
     Serve(serve::Arguments),
+    /// Run one replica with etcd's flags, environment variables or configuration file
+    Etcd(etcd::Arguments),
     /// Print a sample configuration file for `serve`, or check one
     Config(config::Arguments),
     /// Show the state of every replica
@@ -131,16 +134,24 @@ fn command(environment: &Environment) -> clap::Command {
 #[must_use]
 pub fn main() -> ExitCode {
     let environment = Environment::new(std::env::vars_os());
-    let matches = command(&environment).try_get_matches();
-    let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
-    let parsed = parsed.map_err(|error| usage::failure(&error));
-    match parsed.and_then(|line| run(line.command, &environment)) {
+    match parse(&environment).and_then(|subcommand| run(subcommand, &environment)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             failure.tell();
             ExitCode::from(&failure)
         }
     }
+}
+
+fn parse(environment: &Environment) -> Result<Command, Failure> {
+    if let Some(arguments) = etcd::Arguments::of_process() {
+        return Ok(Command::Etcd(arguments));
+    }
+    let matches = command(environment).try_get_matches();
+    let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
+    parsed
+        .map(|line| line.command)
+        .map_err(|error| usage::failure(&error))
 }
 
 /// Checks the text of a configuration file.
@@ -152,8 +163,11 @@ pub fn check_configuration(text: &str) -> Result<(), String> {
 }
 
 fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
-    // `serve` and `config` report every unknown variable. Other commands run in scripts, which may have variables of their own.
-    if !matches!(subcommand, Command::Serve(_) | Command::Config(_)) {
+    // These report every unknown variable. Other commands run in scripts, which may have variables of their own.
+    if !matches!(
+        subcommand,
+        Command::Serve(_) | Command::Etcd(_) | Command::Config(_)
+    ) {
         let unknown = environment.unknown(&serve::variables());
         for typo in unknown.iter().filter(|unknown| unknown.similar.is_some()) {
             output::note(&typo.to_string());
@@ -162,7 +176,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
     // These write data directories, where the storage libraries create their files with the umask.
     if matches!(
         subcommand,
-        Command::Serve(_) | Command::Snapshot(_) | Command::Recover(_)
+        Command::Serve(_) | Command::Etcd(_) | Command::Snapshot(_) | Command::Recover(_)
     ) {
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
     }
@@ -172,6 +186,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Man(arguments) => about::man(&arguments, command(environment)),
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Serve(arguments) => serve::run(arguments, environment),
+        Command::Etcd(arguments) => etcd::run(&arguments, environment),
         Command::Bench(arguments) => bench::run(arguments),
         Command::Config(arguments) => config::run(arguments, environment),
         Command::Status(status) => connect::block_on(status::run(status)),

@@ -36,8 +36,8 @@ pub(crate) fn reject(directory: &Path, config: &ReplicaConfig) -> Result<(), Ope
         ),
     };
     let advice = format!(
-        "it holds etcd's data; stop etcd, import the data with `quorate snapshot restore {} --data-dir NEW_DIR \
-         --name {} --replicas {replicas}`{others}, and start with NEW_DIR",
+        "it holds etcd's data; stop etcd, import the data with `quorate snapshot restore {} --skip-hash-check \
+         --data-dir NEW_DIR --name {} --replicas {replicas}`{others}, and start with NEW_DIR",
         quoted(&member.join("snap/db").to_string_lossy()),
         config.name,
     );

@@ -1,4 +1,4 @@
-//! The `QUORATE_*` environment variables.
+//! The `QUORATE_*` environment variables, and etcd's.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -33,10 +33,17 @@ impl Environment {
     pub(crate) fn new(
         variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
     ) -> Self {
+        Self::with_prefix(PREFIX, variables)
+    }
+
+    pub(crate) fn with_prefix(
+        prefix: &str,
+        variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
+    ) -> Self {
         let ours = variables.into_iter().filter_map(|(name, value)| {
             let (name, value) = (name.into().into_string().ok()?, value.into());
             let is_set = !value.as_encoded_bytes().trim_ascii().is_empty();
-            (is_set && name.to_ascii_uppercase().starts_with(PREFIX)).then_some((name, value))
+            (is_set && name.to_ascii_uppercase().starts_with(prefix)).then_some((name, value))
         });
         Self(ours.collect())
     }
@@ -68,7 +75,7 @@ pub(crate) fn similar(name: &str, known: impl Iterator<Item = String>) -> Option
     (distance <= TYPO_DISTANCE_MAX).then_some(closest)
 }
 
-/// Whether Kubernetes sets this variable for a service whose name starts with "quorate".
+/// Whether Kubernetes sets this variable for a service whose name starts with "quorate" or "etcd".
 fn is_service_link(name: &str, value: &OsStr) -> bool {
     let words: Vec<&str> = name.split('_').collect();
     match words[..] {

@@ -14,6 +14,11 @@ pub(crate) const SAMPLE: &str = include_str!("../../../../deploy/quorate.toml");
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 pub(super) fn read(path: &Path) -> Result<Values, String> {
+    parse(&read_text(path)?, &path.display().to_string())
+}
+
+/// The text of a configuration file in any format.
+pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let shown = path.display();
     let unreadable = |error| format!("cannot read the configuration file {shown}: {error}");
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
@@ -24,7 +29,7 @@ pub(super) fn read(path: &Path) -> Result<Values, String> {
         return Err(format!("the configuration file {shown} is larger than 1 MiB"));
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
-    parse(&decode(&bytes), &shown.to_string())
+    Ok(decode(&bytes))
 }
 
 /// Decodes UTF-8, or the UTF-16 that Windows tools write. Invalid bytes are harmless in comments, and rejected elsewhere.

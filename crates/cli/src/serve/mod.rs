@@ -8,6 +8,7 @@ mod compaction;
 mod file;
 mod heir;
 mod log;
+mod notify;
 mod process;
 mod replicas;
 mod run;
@@ -17,12 +18,14 @@ pub(crate) mod table;
 pub(crate) mod values;
 
 pub(crate) use arguments::Arguments;
-pub(crate) use file::SAMPLE;
+pub(crate) use file::{SAMPLE, read_text};
 pub(crate) use process::raise_open_files_limit;
 pub(crate) use replicas::parse_list;
 pub(crate) use run::failure;
 pub(crate) use settings::Settings;
 pub(crate) use values::Values;
+
+use quorate::Builder;
 
 use crate::exit::Failure;
 use crate::input::environment::Environment;
@@ -53,7 +56,7 @@ pub(crate) fn variables() -> Vec<String> {
 /// Runs the replica until a signal or a fault.
 pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
     let settings = Settings::read(arguments.flags, environment, arguments.config.as_deref())?;
-    log::start(&settings.log, settings.log_json)?;
+    start_logging(&settings)?;
     for unknown in environment.unknown(&variables()) {
         tracing::warn!("{unknown}");
     }
@@ -64,14 +67,23 @@ pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(),
             "no replicas are listed; running a single replica without fault tolerance"
         );
     }
+    run_replica(settings.builder(), arguments.stop_with_parent)
+}
+
+pub(crate) fn start_logging(settings: &Settings) -> Result<(), Failure> {
+    log::start(&settings.log, settings.log_json)
+}
+
+/// Prepares the process, and runs the replica until a signal or a fault.
+pub(crate) fn run_replica(builder: Builder, stop_with_parent: Option<u32>) -> Result<(), Failure> {
     process::raise_open_files_limit();
     let heir = Heir::appoint();
     if let Err(error) = &heir {
         tracing::warn!(%error, "cannot start the helper process; after a crash, peers may take longer to detect it");
     }
-    if let Some(parent) = arguments.stop_with_parent {
+    if let Some(parent) = stop_with_parent {
         process::stop_with_parent(parent)?;
     }
     process::end_on_panic();
-    run::run(settings)
+    run::run(builder)
 }

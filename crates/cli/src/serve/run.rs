@@ -1,24 +1,24 @@
 //! Starts the replica, and runs it until a signal or a fault.
 
-use quorate::{StartError, chain};
+use quorate::{Builder, StartError, chain};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::notify;
 use super::runtimes::Runtimes;
-use super::settings::Settings;
 use crate::exit::Failure;
 
 /// Runs until told to stop.
-pub(crate) fn run(settings: Settings) -> Result<(), Failure> {
+pub(crate) fn run(builder: Builder) -> Result<(), Failure> {
     let Runtimes { consensus, clients } = Runtimes::start()?;
-    consensus.block_on(serve(settings, clients.handle()))
+    consensus.block_on(serve(builder, clients.handle()))
 }
 
-async fn serve(settings: Settings, clients: &Handle) -> Result<(), Failure> {
+async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
     // Before anything is opened: a stop that comes during the start is not lost.
     let mut signals = Signals::new()?;
     let coordinator = tokio::select! {
-        started = settings.builder().clients_on(clients.clone()).start() => started.map_err(|error| failure(&error))?,
+        started = builder.clients_on(clients.clone()).start() => started.map_err(|error| failure(&error))?,
         name = signals.next() => {
             tracing::info!(signal = name, "stopped during startup");
             return Ok(());
@@ -39,6 +39,7 @@ async fn serve(settings: Settings, clients: &Handle) -> Result<(), Failure> {
                 // A fault is told by its own branch.
                 if ready.is_ok() {
                     tracing::info!("ready: this replica is a member, has caught up, and knows the leader");
+                    notify::ready();
                 }
                 is_ready = true;
             }

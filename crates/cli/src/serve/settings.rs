@@ -64,6 +64,19 @@ impl Settings {
             .map_err(Failure::Usage)
     }
 
+    /// Settings to whose builder the caller adds the name, the replicas and the local addresses.
+    pub(crate) fn without_cluster(values: Values) -> Result<Self, String> {
+        let standalone = Self::merge(values, None, "")?;
+        Ok(Self {
+            bind: None,
+            ..standalone
+        })
+    }
+
+    pub(crate) fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
     pub(super) fn checked(self) -> Result<Self, String> {
         self.builder().check().map_err(|error| chain(&error))?;
         Ok(self)
@@ -149,7 +162,7 @@ impl Settings {
     }
 
     /// The library's builder with these settings.
-    pub(super) fn builder(&self) -> Builder {
+    pub(crate) fn builder(&self) -> Builder {
         let mut builder = Coordinator::builder()
             .name(&self.name)
             .replicas(self.replicas.clone())

@@ -28,7 +28,7 @@ struct Given {
 }
 
 impl Values {
-    pub(super) fn from_environment(environment: &Environment) -> Self {
+    pub(crate) fn from_environment(environment: &Environment) -> Self {
         let mut values = Self::default();
         for setting in SETTINGS {
             if let Some(value) = environment.get(&setting.variable()) {
@@ -43,12 +43,17 @@ impl Values {
         self.0.insert(setting.flag, Given { value, origin });
     }
 
-    pub(super) fn remove(&mut self, flag: &str) {
-        self.0.remove(flag);
+    pub(crate) fn set(&mut self, flag: &str, value: impl Into<OsString>, origin: String) {
+        self.insert(setting(flag), value, origin);
+    }
+
+    /// Returns the origin of the value, if there was one.
+    pub(crate) fn remove(&mut self, flag: &str) -> Option<String> {
+        self.0.remove(flag).map(|given| given.origin)
     }
 
     /// These values, and those of `fallback` where there are none.
-    pub(super) fn or(mut self, mut fallback: Self) -> Self {
+    pub(crate) fn or(mut self, mut fallback: Self) -> Self {
         fallback.0.append(&mut self.0);
         fallback
     }

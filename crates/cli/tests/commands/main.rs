@@ -7,6 +7,7 @@ mod auth;
 mod bench;
 mod catalog;
 mod dev;
+mod etcd;
 mod house;
 mod index;
 mod input;

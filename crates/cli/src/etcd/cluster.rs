@@ -1,0 +1,252 @@
+//! Turns etcd's URLs into the list of replicas and the local addresses.
+//!
+//! etcd's flags name no liveness port, so liveness links share the peer port. They also lack the client addresses of
+//! the other members, which report them when the cluster forms.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use quorate::{Listed, MemberName};
+
+use super::given::{Given, SHOWN_CHARS_MAX};
+use crate::input::address::{Address, CLIENT_PORT, entries};
+use crate::input::value::is_second;
+use crate::output::text::cut;
+
+const PEER_PORT: u16 = 2380;
+const LOCALHOST: &str = "localhost";
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Url {
+    is_https: bool,
+    host: String,
+    port: u16,
+}
+
+/// Where a member listens, and who its peers are. Local addresses are as the builder takes them.
+#[derive(Debug)]
+pub(super) struct Cluster {
+    pub(super) replicas: Vec<Listed>,
+    pub(super) joins: bool,
+    pub(super) peers_use_https: bool,
+    pub(super) peers: Vec<String>,
+    pub(super) https_clients: Vec<String>,
+    pub(super) http_clients: Vec<String>,
+    pub(super) metrics: Vec<String>,
+}
+
+impl Url {
+    fn parse(text: &str) -> Result<Self, String> {
+        let invalid = |why: &str| format!("in {:?}, {why}", cut(text, SHOWN_CHARS_MAX));
+        if text.starts_with("unix:") || text.starts_with("unixs:") {
+            return Err(invalid("Unix sockets are not supported"));
+        }
+        let Address { tls, host, ports } = Address::split(text).map_err(|why| invalid(&why))?;
+        match (tls, ports.and_then(|port| port.parse().ok())) {
+            (Some(is_https), Some(port)) => Ok(Self { is_https, host, port }),
+            _ => Err(invalid("expected http://HOST:PORT or https://HOST:PORT")),
+        }
+    }
+
+    fn local(port: u16) -> Self {
+        Self {
+            is_https: false,
+            host: LOCALHOST.to_owned(),
+            port,
+        }
+    }
+
+    fn ip(&self) -> Option<IpAddr> {
+        self.host.trim_matches(['[', ']']).parse().ok()
+    }
+
+    fn is_wildcard(&self) -> bool {
+        self.host.is_empty() || self.ip().is_some_and(|ip| ip.is_unspecified())
+    }
+
+    /// Whether only this host can connect to it.
+    fn is_local(&self) -> bool {
+        self.is_wildcard() || self.host == LOCALHOST || self.ip().is_some_and(|ip| ip.is_loopback())
+    }
+
+    fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    /// As in Go, `localhost` is IPv4 and `0.0.0.0` may include IPv6.
+    fn listen_address(&self) -> String {
+        match self.host.as_str() {
+            LOCALHOST => format!("127.0.0.1:{}", self.port),
+            "0.0.0.0" => format!(":{}", self.port),
+            _ => self.address(),
+        }
+    }
+
+    /// This listen URL as an advertised one, with `host` in place of a wildcard.
+    fn advertised(&self, host: &str) -> Self {
+        let host = if self.is_wildcard() {
+            host
+        } else {
+            self.host.as_str()
+        };
+        Self {
+            host: host.to_owned(),
+            ..*self
+        }
+    }
+}
+
+fn urls(text: &str) -> Result<Vec<Url>, String> {
+    entries(text)?.into_iter().map(Url::parse).collect()
+}
+
+/// The URL that represents a member. It does not depend on the order, so all members choose the same.
+fn preferred<'a>(urls: impl IntoIterator<Item = &'a Url>) -> Option<&'a Url> {
+    urls.into_iter().min_by_key(|url| (url.is_local(), *url))
+}
+
+fn listen_addresses<'a>(urls: impl IntoIterator<Item = &'a Url>) -> Vec<String> {
+    let addresses: BTreeSet<_> = urls.into_iter().map(Url::listen_address).collect();
+    addresses.into_iter().collect()
+}
+
+/// Parses `NAME=URL,...`, in which a name may repeat.
+fn initial_cluster(text: &str) -> Result<BTreeMap<MemberName, Vec<Url>>, String> {
+    let mut members = BTreeMap::<_, Vec<_>>::new();
+    for entry in entries(text)? {
+        let (name, url) = entry.split_once('=').ok_or("expected NAME=URL,...")?;
+        let name = MemberName::new(name).map_err(|error| error.to_string())?;
+        members.entry(name).or_default().push(Url::parse(url)?);
+    }
+    Ok(members)
+}
+
+/// The peer URLs of every member, including this one.
+fn members(
+    given: &Given,
+    name: &MemberName,
+    listen: &[Url],
+) -> Result<BTreeMap<MemberName, Vec<Url>>, String> {
+    let advertised = given.parse("initial-advertise-peer-urls", urls)?;
+    let Some(members) = given.parse("initial-cluster", initial_cluster)? else {
+        let own = advertised.unwrap_or_else(|| listen.iter().map(|url| url.advertised(LOCALHOST)).collect());
+        return Ok(BTreeMap::from([(name.clone(), own)]));
+    };
+    let own = members.get(name);
+    let own =
+        own.ok_or_else(|| format!("--initial-cluster has no member named {name}; add it, or set --name"))?;
+    // Hosts may differ, because etcd compares them after resolving their names.
+    match advertised {
+        Some(urls) if !urls.iter().any(|url| own.iter().any(|own| own.port == url.port)) => Err(format!(
+            "--initial-advertise-peer-urls differs from the URL of {name} in --initial-cluster"
+        )),
+        _ => Ok(members),
+    }
+}
+
+/// The URL at which clients reach this member: an https one if it has TLS, because a cluster has one scheme.
+fn client_url(given: &Given, listen: &[Url], peer: &Url, warnings: &mut Vec<String>) -> Result<Url, String> {
+    let is_https = listen.iter().any(|url| url.is_https);
+    let advertised = given.parse("advertise-client-urls", urls)?;
+    let is_list = advertised.as_ref().is_some_and(|urls| urls.len() > 1);
+    let advertised =
+        advertised.unwrap_or_else(|| listen.iter().map(|url| url.advertised(&peer.host)).collect());
+    let Some(url) = preferred(advertised.iter().filter(|url| url.is_https == is_https)) else {
+        let scheme = if is_https { "https" } else { "http" };
+        return Err(format!(
+            "--advertise-client-urls needs an {scheme} URL, to match --listen-client-urls"
+        ));
+    };
+    if is_list {
+        warnings.push(format!(
+            "a member has one client URL; advertising only {}",
+            url.address()
+        ));
+    }
+    Ok(url.clone())
+}
+
+impl Cluster {
+    pub(super) fn read(
+        given: &Given,
+        name: &MemberName,
+        has_data: bool,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, String> {
+        let listen =
+            |flag, port| Ok::<_, String>(given.parse(flag, urls)?.unwrap_or_else(|| vec![Url::local(port)]));
+        let (peers, mut clients) = (
+            listen("listen-peer-urls", PEER_PORT)?,
+            listen("listen-client-urls", CLIENT_PORT)?,
+        );
+        let members = members(given, name, &peers)?;
+        let peers_use_https = peers[0].is_https;
+        if !members
+            .values()
+            .flatten()
+            .chain(&peers)
+            .all(|url| url.is_https == peers_use_https)
+        {
+            return Err(
+                "the peer URLs mix http and https; use one scheme in --listen-peer-urls, \
+                        --initial-advertise-peer-urls and --initial-cluster"
+                    .to_owned(),
+            );
+        }
+        let mut replicas = Vec::new();
+        for (member, urls) in &members {
+            let peer = preferred(urls).expect("a member has a URL");
+            if urls.len() > 1 {
+                warnings.push(format!(
+                    "a member has one peer URL; using {} for {member}",
+                    peer.address()
+                ));
+            }
+            replicas.push(Listed {
+                name: member.clone(),
+                peer_address: peer.address(),
+                liveness_address: peer.address(),
+                client_address: match member == name {
+                    true => client_url(given, &clients, peer, warnings)?.address(),
+                    false => String::new(),
+                },
+            });
+        }
+
+        let is_existing = given.parse("initial-cluster-state", |text| {
+            is_second(text, ["new", "existing"])
+        })?;
+        let is_existing = is_existing.unwrap_or(false);
+        if is_existing && replicas.len() == 1 && !has_data {
+            return Err(
+                "--initial-cluster-state is existing, but --initial-cluster names no other member".to_owned(),
+            );
+        }
+        // A restart forms no cluster, so its list may have any length, as that of a joining member may.
+        let joins = replicas.len() > 1 && (is_existing || has_data && ![3, 5].contains(&replicas.len()));
+
+        let has_https = clients.iter().any(|url| url.is_https);
+        let more_clients = given.parse("listen-client-http-urls", urls)?.unwrap_or_default();
+        if !has_https && more_clients.iter().any(|url| url.is_https) {
+            return Err(
+                "--listen-client-http-urls has an https URL, so --listen-client-urls needs one".to_owned(),
+            );
+        }
+        clients.extend(more_clients);
+        let metrics = given.parse("listen-metrics-urls", |text| match urls(text)? {
+            urls if urls.iter().any(|url| url.is_https) => {
+                Err("this port does not support TLS; the client port also serves /metrics".to_owned())
+            }
+            urls => Ok(listen_addresses(&urls)),
+        })?;
+        Ok(Self {
+            replicas,
+            joins,
+            peers_use_https,
+            peers: listen_addresses(&peers),
+            https_clients: listen_addresses(clients.iter().filter(|url| url.is_https)),
+            http_clients: listen_addresses(clients.iter().filter(|url| !url.is_https)),
+            metrics: metrics.unwrap_or_default(),
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! Reads etcd's YAML configuration file.
+
+use yaml_rust2::{Yaml, YamlLoader};
+
+use super::given::{Given, SHOWN_CHARS_MAX};
+use super::table::{self, Flag};
+use crate::output::text::cut;
+
+const CLIENT_TLS: &str = "client-transport-security";
+const PEER_TLS: &str = "peer-transport-security";
+
+/// Parses the text of the file called `name`, and adds a warning for each unknown key, which etcd ignores too.
+pub(super) fn parse(text: &str, name: &str, warnings: &mut Vec<String>) -> Result<Given, String> {
+    let documents = YamlLoader::load_from_str(text.trim_start_matches('\u{feff}'));
+    let documents = documents.map_err(|error| format!("{name} is not valid YAML: {error}"))?;
+    let mut reader = Reader {
+        name,
+        given: Given::default(),
+        warnings,
+    };
+    let mut documents = documents
+        .iter()
+        .filter(|document| !is_empty(document) && !document.is_badvalue());
+    if let Some(document) = documents.next() {
+        reader.mapping("", document)?;
+    }
+    match documents.next() {
+        Some(_) => Err(format!("{name} has more than one YAML document")),
+        None => Ok(reader.given),
+    }
+}
+
+struct Reader<'a> {
+    name: &'a str,
+    given: Given,
+    warnings: &'a mut Vec<String>,
+}
+
+impl Reader<'_> {
+    fn mapping(&mut self, section: &str, mapping: &Yaml) -> Result<(), String> {
+        let Yaml::Hash(mapping) = mapping else {
+            let what = if section.is_empty() {
+                "the content"
+            } else {
+                section
+            };
+            return Err(format!(
+                "{what} of {} is not a mapping of keys to values",
+                self.name
+            ));
+        };
+        for (key, value) in mapping.iter().filter(|(_, value)| !is_empty(value)) {
+            // Go matches keys in any letter case.
+            let key = as_text(key).unwrap_or_default().to_ascii_lowercase();
+            if section.is_empty()
+                && [CLIENT_TLS, PEER_TLS, "socket-options", "discovery-config"].contains(&&*key)
+            {
+                self.mapping(&key, value)?;
+                continue;
+            }
+            let path = format!("{section}.{}", cut(&key, SHOWN_CHARS_MAX));
+            let origin = format!("{} in {}", path.trim_start_matches('.'), self.name);
+            let Some(flag) = flag(section, &key) else {
+                // A merge key, `<<`, could bring in any other key.
+                if [CLIENT_TLS, PEER_TLS].contains(&section) || key == "<<" {
+                    return Err(format!("the key {origin} is not supported"));
+                }
+                self.warnings.push(format!("ignoring the unknown key {origin}"));
+                continue;
+            };
+            let text = match value {
+                // Go writes a duration as a number of nanoseconds.
+                Yaml::Integer(nanos @ 1..) if flag.name == "watch-progress-notify-interval" => {
+                    Some(format!("{}us", nanos / 1_000))
+                }
+                value => as_text(value),
+            };
+            let text =
+                text.ok_or_else(|| format!("invalid type for {origin}: expected a value or a list"))?;
+            if self
+                .given
+                .get(flag.name)
+                .is_some_and(|earlier| earlier.value != text)
+            {
+                return Err(format!("{origin} is set twice, in different spellings"));
+            }
+            self.given.set(flag, &text, origin)?;
+        }
+        Ok(())
+    }
+}
+
+fn flag(section: &str, key: &str) -> Option<Flag> {
+    table::find(&match (section, key) {
+        ("", "config-file") => return None,
+        ("" | "discovery-config", key) => key.to_owned(),
+        (CLIENT_TLS, "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
+        (CLIENT_TLS, key) => key.to_owned(),
+        (PEER_TLS, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
+        (PEER_TLS, key) => format!("peer-{key}"),
+        (_, key) => format!("socket-{key}"),
+    })
+}
+
+fn is_empty(value: &Yaml) -> bool {
+    value.is_null() || as_text(value).is_some_and(|text| text.is_empty())
+}
+
+/// The value as it would be written in a flag.
+fn as_text(value: &Yaml) -> Option<String> {
+    match value {
+        Yaml::String(text) | Yaml::Real(text) => Some(text.clone()),
+        Yaml::Integer(number) => Some(number.to_string()),
+        Yaml::Boolean(value) => Some(value.to_string()),
+        Yaml::Array(entries) => Some(entries.iter().map(as_text).collect::<Option<Vec<_>>>()?.join(",")),
+        _ => None,
+    }
+}

@@ -1,0 +1,249 @@
+//! What each flag of etcd 3.4 to 3.7 means here. Flags, variables, file keys and the help all come from this table.
+
+use crate::input::value::{boolean, is_second, whole};
+use Handling::{Ignored, Mapped, Refused, Setting};
+
+/// etcd renames flags by adding or removing this, so every flag is accepted with it and without.
+pub(super) const EXPERIMENTAL: &str = "experimental-";
+
+/// Converts etcd's value to that of a setting; `None` leaves the setting at its default.
+type Convert = fn(&str) -> Result<Option<String>, String>;
+
+#[derive(Debug)]
+pub(super) enum Handling {
+    /// Becomes this setting of `serve`.
+    Setting(&'static str, Convert),
+    /// Read by another module of this command, with this meaning.
+    Mapped(&'static str),
+    /// Has no effect, for this reason, which is logged.
+    Ignored(&'static str),
+    /// Stops the start for this reason, unless the value is one of these, which ask for nothing else than Quorate does.
+    Refused(&'static str, &'static [&'static str]),
+}
+
+/// Flags that are handled alike.
+#[derive(Debug)]
+pub(super) struct Row {
+    /// Separated by spaces. A name that ends in `?` is a boolean flag.
+    names: &'static str,
+    pub(super) handling: Handling,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Flag {
+    pub(super) name: &'static str,
+    pub(super) is_boolean: bool,
+    /// It must take effect or stop the start, wherever it is given.
+    pub(super) is_security: bool,
+    pub(super) handling: &'static Handling,
+}
+
+impl Row {
+    pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.names
+            .split_whitespace()
+            .map(|name| name.trim_end_matches('?'))
+    }
+}
+
+pub(super) fn flags() -> impl Iterator<Item = Flag> {
+    let rows = GENERAL.iter().map(|row| (row, false));
+    let rows = rows.chain(SECURITY.iter().map(|row| (row, true)));
+    rows.flat_map(|(row, is_security)| {
+        row.names.split_whitespace().map(move |name| Flag {
+            name: name.trim_end_matches('?'),
+            is_boolean: name.ends_with('?'),
+            is_security,
+            handling: &row.handling,
+        })
+    })
+}
+
+pub(super) fn find(name: &str) -> Option<Flag> {
+    let name = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
+    flags().find(|flag| flag.name == name)
+}
+
+const fn row(names: &'static str, handling: Handling) -> Row {
+    Row { names, handling }
+}
+
+const OFF: &[&str] = &["false"];
+
+#[rustfmt::skip]
+pub(super) static GENERAL: &[Row] = &[
+    row("config-file", Mapped("a YAML file, which replaces all other flags and ETCD_* variables")),
+    row("name", Mapped("this member's name; the default is `default`")),
+    row("data-dir", Setting("data-dir", same)),
+    row("listen-client-urls listen-client-http-urls", Mapped("where to accept clients, over both gRPC and HTTP")),
+    row("listen-peer-urls", Mapped("where to accept peers")),
+    row("listen-metrics-urls", Mapped("where to serve metrics, probes and the status page, without TLS")),
+    row("advertise-client-urls initial-advertise-peer-urls", Mapped("this member's addresses; one of each is used")),
+    row("initial-cluster", Mapped("the members: 1, 3 or 5 for a new cluster")),
+    row("initial-cluster-state", Mapped("`existing` only joins a running cluster")),
+    row("auto-compaction-mode", Setting("auto-compaction-mode", same)),
+    row("auto-compaction-retention", Setting("auto-compaction-retention", same)),
+    row("quota-backend-bytes", Setting("quota-backend-bytes", quota)),
+    row("max-txn-ops", Setting("max-txn-ops", unless_zero)),
+    row("max-request-bytes", Setting("max-request-bytes", unless_zero)),
+    row("watch-progress-notify-interval", Setting("watch-progress-notify-interval", unless_zero)),
+    row("snapshot-count", Setting("snapshot-every", snapshot_count)),
+    row("snapshot-catchup-entries", Setting("snapshot-keep", unless_zero)),
+    row("election-timeout", Setting("profile", profile)),
+    row("log-level", Setting("log", same)),
+    row("debug?", Setting("log", debug)),
+    row("log-format", Setting("log-format", log_format)),
+
+    row("heartbeat-interval initial-election-tick-advance? pre-vote? raft-read-timeout raft-write-timeout",
+        Ignored("Raft's timing follows the profile, which --election-timeout selects")),
+    row("initial-cluster-token", Ignored("every new cluster gets a random id")),
+    row("strict-reconfig-check?", Ignored("a membership change that would lose the quorum is always rejected")),
+    row("max-learners", Ignored("the number of learners is not configurable")),
+    row("wal-dir", Ignored("the log is always in the data directory")),
+    row("max-snapshots max-wals", Ignored("old snapshots and log files are deleted when they are no longer needed")),
+    row("unsafe-no-fsync?", Ignored("writes are always synced")),
+    row("backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes \
+         stop-grpc-service-on-defrag? txn-mode-write-with-shared-buffer? memory-mlock? compaction-batch-limit \
+         compaction-sleep-interval",
+        Ignored("Quorate does not use bbolt")),
+    row("initial-corrupt-check? corrupt-check-time compact-hash-check-enabled? compact-hash-check-time",
+        Ignored("replicas always compare digests of their state")),
+    row("enable-lease-checkpoint? enable-lease-checkpoint-persist?", Ignored("lease checkpoints are not configurable")),
+    row("grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout max-concurrent-streams \
+         socket-reuse-address? socket-reuse-port?",
+        Ignored("connections have fixed settings")),
+    row("logger log-outputs log-output log-package-levels enable-log-rotation? log-rotation-config-json",
+        Ignored("the log goes to standard error")),
+    row("warning-apply-duration warning-unary-request-duration", Ignored("slow requests are not logged")),
+    row("metrics", Ignored("all metrics are always exported")),
+    row("enable-pprof?", Ignored("there is no Go profiler")),
+    row("enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
+         distributed-tracing-instance-id distributed-tracing-sampling-rate",
+        Ignored("Quorate exports no traces")),
+    row("feature-gates downgrade-check-time next-cluster-version-compatible? v2-deprecation",
+        Ignored("it concerns the internals of etcd's releases")),
+    row("discovery-fallback discovery-dial-timeout discovery-request-timeout discovery-keepalive-time \
+         discovery-keepalive-timeout proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout \
+         proxy-read-timeout",
+        Ignored("there is no discovery and no proxy mode")),
+
+    row("discovery discovery-proxy discovery-srv discovery-srv-name discovery-token discovery-endpoints",
+        Refused("there is no discovery; list the members in --initial-cluster", &[])),
+    row("proxy", Refused("there is no proxy mode; connect clients to the members", &["off"])),
+    row("enable-v2?", Refused("there is no v2 API", OFF)),
+    row("enable-v2v3", Refused("there is no v2 API", &[])),
+    row("force-new-cluster?", Refused("run `quorate recover` on the data directory instead", OFF)),
+];
+
+#[rustfmt::skip]
+pub(super) static SECURITY: &[Row] = &[
+    row("cert-file key-file", Mapped("TLS for https client URLs")),
+    row("trusted-ca-file", Mapped("clients must present a certificate from this CA")),
+    row("client-cert-auth?", Mapped("the common name of a client's certificate is its user")),
+    row("peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth?",
+        Mapped("TLS between members, which is always mutual")),
+    row("tls-min-version cipher-suites", Mapped("restricts TLS 1.2, which only clients may use")),
+    row("auth-token-ttl", Setting("auth-token-ttl", unless_zero)),
+
+    row("tls-max-version", Refused("TLS 1.3 cannot be turned off", &["TLS1.3"])),
+    row("auto-tls? peer-auto-tls?", Refused("Quorate does not generate certificates; provide the files", OFF)),
+    row("self-signed-cert-validity", Refused("Quorate does not generate certificates", &["0", "1"])),
+    row("client-crl-file peer-crl-file", Refused("revocation lists are not supported; replace the CA instead", &[])),
+    row("client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
+        Refused("every certificate from the CA is accepted; use a CA that signs only the allowed ones", &[])),
+    row("peer-skip-client-san-verification?",
+        Refused("the certificate of a connecting peer is never compared with its IP address", &["true"])),
+    row("peer-client-cert-file peer-client-key-file",
+        Refused("a member uses --peer-cert-file in both directions", &[])),
+    row("client-cert-file client-key-file", Refused("a member never connects to a client port", &[])),
+    row("auth-token", Refused("tokens are always signed by the cluster and valid at every member", &["simple"])),
+    row("bcrypt-cost", Refused("the cost of password hashes is fixed", &["10"])),
+    row("cors", Refused("cross-origin requests are always rejected", &["*"])),
+    row("host-whitelist", Refused("the Host header is not checked; use TLS", &["*"])),
+    row("enable-grpc-gateway?", Refused("the JSON gateway cannot be turned off", &["true"])),
+    row("discovery-cert discovery-key discovery-cacert discovery-user discovery-password",
+        Refused("there is no discovery", &[])),
+    row("discovery-insecure-transport?", Refused("there is no discovery", &["true"])),
+    row("discovery-insecure-skip-tls-verify?", Refused("there is no discovery", OFF)),
+];
+
+fn same(value: &str) -> Result<Option<String>, String> {
+    Ok(Some(value.to_owned()))
+}
+
+/// In etcd, zero selects the default.
+fn unless_zero(value: &str) -> Result<Option<String>, String> {
+    Ok((!["0", "0s"].contains(&value)).then(|| value.to_owned()))
+}
+
+/// A negative quota turns etcd's off. Here the memory is a limit in any case, so the default applies.
+fn quota(value: &str) -> Result<Option<String>, String> {
+    match value.strip_prefix('-').and_then(whole) {
+        Some(_) => Ok(None),
+        None => same(value),
+    }
+}
+
+fn snapshot_count(value: &str) -> Result<Option<String>, String> {
+    let count = whole(value).ok_or("expected a whole number")?;
+    Ok((count > 0).then(|| count.clamp(10, 10_000_000).to_string()))
+}
+
+/// A timeout above etcd's default is a sign of a slow network or disk.
+fn profile(value: &str) -> Result<Option<String>, String> {
+    let milliseconds = whole(value).ok_or("expected a number of milliseconds")?;
+    Ok((milliseconds > 1_000).then(|| "region".to_owned()))
+}
+
+fn debug(value: &str) -> Result<Option<String>, String> {
+    Ok(boolean(value)?.then(|| "debug".to_owned()))
+}
+
+fn log_format(value: &str) -> Result<Option<String>, String> {
+    same(if is_second(value, ["console", "json"])? {
+        "json"
+    } else {
+        "text"
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::serve::table::SETTINGS;
+
+    #[test]
+    fn names_are_unique_settings_exist_and_no_security_flag_is_ignored() {
+        let mut names = BTreeSet::new();
+        for flag in flags() {
+            assert!(names.insert(flag.name), "{flag:?}");
+            match flag.handling {
+                Setting(name, _) => assert!(SETTINGS.iter().any(|setting| setting.flag == *name), "{flag:?}"),
+                Ignored(_) => {
+                    let words = ["tls", "cert", "key", "ca", "crl", "auth", "cipher", "password"];
+                    let sounds_like_security = flag.name.split('-').any(|word| words.contains(&word));
+                    assert!(!flag.is_security && !sounds_like_security, "{flag:?}");
+                }
+                Mapped(_) | Refused(..) => {}
+            }
+        }
+    }
+
+    #[test]
+    fn every_flag_of_etcd_is_known() {
+        let lines = include_str!("etcd-flags.txt").lines();
+        for name in lines
+            .filter(|line| !line.starts_with('#'))
+            .flat_map(str::split_whitespace)
+        {
+            let found = find(name.trim_end_matches('?'));
+            assert_eq!(
+                found.map(|flag| flag.is_boolean),
+                Some(name.ends_with('?')),
+                "{name}"
+            );
+        }
+    }
+}

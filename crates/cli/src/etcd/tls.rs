@@ -1,0 +1,92 @@
+//! Turns etcd's TLS flags into the settings of each port. Where etcd would ignore a flag, this fails.
+
+use quorate::{ClientPortTls, TlsFiles};
+
+use super::cluster::Cluster;
+use super::given::Given;
+use crate::input::address::entries;
+use crate::input::value::is_second;
+
+/// TLS for the https client URLs, if there are any.
+pub(super) fn clients(
+    given: &Given,
+    cluster: &Cluster,
+    warnings: &mut Vec<String>,
+) -> Result<Option<ClientPortTls>, String> {
+    let needs_tls13 = given.parse("tls-min-version", |text| is_second(text, ["tls1.2", "tls1.3"]))?;
+    let suites = given.parse("cipher-suites", cipher_suites)?;
+    if cluster.https_clients.is_empty() {
+        let flags = ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth"];
+        return reject_unused(given, flags, "--listen-client-urls").map(|()| None);
+    }
+    let (Some(cert), Some(key)) = (given.value("cert-file"), given.value("key-file")) else {
+        return Err("an https client URL needs --cert-file and --key-file".to_owned());
+    };
+    let mut tls = ClientPortTls::new(cert, key);
+    match given.value("trusted-ca-file") {
+        // As in etcd, this requires certificates even without --client-cert-auth.
+        Some(ca) => tls = tls.client_ca(ca),
+        None if given.is_on("client-cert-auth") => {
+            return Err("--client-cert-auth needs --trusted-ca-file".to_owned());
+        }
+        None => {}
+    }
+    if needs_tls13 == Some(true) {
+        tls = tls.tls12_cipher_suites([]);
+    } else if let Some(suites) = suites {
+        tls = tls.tls12_cipher_suites(suites);
+    }
+    for address in &cluster.http_clients {
+        warnings.push(format!(
+            "clients of the http URL {address} need neither TLS nor a certificate"
+        ));
+    }
+    Ok(Some(tls))
+}
+
+/// TLS between members, if their URLs are https.
+pub(super) fn peers(given: &Given, cluster: &Cluster) -> Result<Option<TlsFiles>, String> {
+    let flags = [
+        "peer-cert-file",
+        "peer-key-file",
+        "peer-trusted-ca-file",
+        "peer-client-cert-auth",
+    ];
+    if !cluster.peers_use_https {
+        return reject_unused(given, flags, "--listen-peer-urls").map(|()| None);
+    }
+    match flags.map(|flag| given.value(flag)) {
+        [Some(cert), Some(key), Some(ca), _] => Ok(Some(TlsFiles {
+            cert: cert.into(),
+            key: key.into(),
+            ca: ca.into(),
+            client_ca: None,
+        })),
+        _ => Err(
+            "an https peer URL needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file".to_owned(),
+        ),
+    }
+}
+
+fn reject_unused(given: &Given, flags: [&str; 4], urls: &str) -> Result<(), String> {
+    let mut entries = flags.into_iter().filter_map(|flag| given.get(flag));
+    match entries.find(|entry| entry.value != "false") {
+        Some(entry) => Err(format!(
+            "{} would have no effect, because {urls} has no https URL",
+            entry.origin
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The IANA names of Go's cipher suites.
+fn cipher_suites(text: &str) -> Result<Vec<String>, String> {
+    let iana = |name: &str| match name {
+        _ if !name.starts_with("TLS_") => {
+            Err("expected names such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".to_owned())
+        }
+        _ if name.ends_with("_POLY1305") => Ok(format!("{name}_SHA256")),
+        _ => Ok(name.to_owned()),
+    };
+    entries(text)?.into_iter().map(iana).collect()
+}

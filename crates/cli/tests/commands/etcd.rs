@@ -1,0 +1,475 @@
+//! The binary under the name `etcd`, with etcd's flags, variables and file.
+
+use std::fs::{self, File};
+use std::net::TcpStream;
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use quorate_api::etcdserverpb::cluster_client::ClusterClient;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::{MemberAddRequest, MemberListRequest, PutRequest, RangeRequest};
+use quorate_local::free_ports;
+use quorate_testkit::certificates::{Authority, Paths, Wanted};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::house::{PATIENCE, Said, quorate, run};
+
+/// A working directory with a link `etcd` to the binary.
+struct Host(TempDir);
+
+/// A running member, killed when dropped.
+struct Member {
+    process: Child,
+    log: PathBuf,
+    notifications: UnixDatagram,
+    _directory: TempDir,
+}
+
+impl Host {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_quorate"), directory.path().join("etcd")).unwrap();
+        Self(directory)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Words that start with `ETCD_` are variables.
+    fn etcd(&self, line: &str) -> Command {
+        let (variables, flags): (Vec<_>, Vec<_>) = line
+            .split_whitespace()
+            .partition(|word| word.starts_with("ETCD_"));
+        let mut command = Command::new(self.path("etcd"));
+        command
+            .args(flags)
+            .current_dir(self.0.path())
+            .stdin(Stdio::null())
+            .env_clear();
+        command.envs(variables.iter().filter_map(|variable| variable.split_once('=')));
+        command
+    }
+
+    fn quorate(&self, line: &str) -> Said {
+        let mut command = quorate(&line.split_whitespace().collect::<Vec<_>>());
+        command.current_dir(self.0.path());
+        run(command)
+    }
+
+    fn start(&self, line: &str) -> Member {
+        let directory = tempfile::tempdir().unwrap();
+        let (log, socket) = (directory.path().join("log"), directory.path().join("notify"));
+        let notifications = UnixDatagram::bind(&socket).unwrap();
+        notifications.set_nonblocking(true).unwrap();
+        let mut command = self.etcd(line);
+        command
+            .env("NOTIFY_SOCKET", socket)
+            .stderr(File::create(&log).unwrap());
+        Member {
+            process: command.spawn().unwrap(),
+            log,
+            notifications,
+            _directory: directory,
+        }
+    }
+
+    fn certificate(&self, name: &str, wanted: &Wanted<'_>) -> Paths {
+        Authority::new(name).write(&self.path(name), wanted)
+    }
+}
+
+impl Member {
+    fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap()
+    }
+
+    /// Waits as systemd does.
+    fn ready(mut self) -> Self {
+        let mut message = [0; 7];
+        let began = Instant::now();
+        while self.notifications.recv(&mut message).is_err() {
+            let is_running = self.process.try_wait().unwrap().is_none();
+            assert!(is_running && began.elapsed() < PATIENCE, "{}", self.log());
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        assert_eq!(&message, b"READY=1");
+        self
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn ports<const N: usize>() -> [u16; N] {
+    free_ports(N).unwrap().try_into().unwrap()
+}
+
+fn url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
+}
+
+fn urls(clients: u16, peers: u16) -> String {
+    let (clients, peers) = (url(clients), url(peers));
+    format!(
+        "--listen-client-urls {clients} --advertise-client-urls {clients} --listen-peer-urls {peers} \
+         --initial-advertise-peer-urls {peers}"
+    )
+}
+
+async fn put(port: u16, value: &str) {
+    let request = PutRequest {
+        key: "key".into(),
+        value: value.to_owned().into(),
+        ..PutRequest::default()
+    };
+    KvClient::connect(url(port))
+        .await
+        .unwrap()
+        .put(request)
+        .await
+        .unwrap();
+}
+
+async fn get(port: u16) -> String {
+    let request = RangeRequest {
+        key: "key".into(),
+        ..RangeRequest::default()
+    };
+    let response = KvClient::connect(url(port))
+        .await
+        .unwrap()
+        .range(request)
+        .await
+        .unwrap();
+    String::from_utf8_lossy(&response.get_ref().kvs[0].value).into_owned()
+}
+
+/// Name, peer URL and client URL of each voter.
+async fn voters(port: u16) -> Vec<String> {
+    let mut client = ClusterClient::connect(url(port)).await.unwrap();
+    let list = client.member_list(MemberListRequest::default()).await.unwrap();
+    let voters = list
+        .into_inner()
+        .members
+        .into_iter()
+        .filter(|member| !member.is_learner);
+    voters
+        .map(|member| {
+            format!(
+                "{} {} {}",
+                member.name,
+                member.peer_ur_ls.join(","),
+                member.client_ur_ls.join(",")
+            )
+        })
+        .collect()
+}
+
+fn json(output: &Said) -> Value {
+    assert_eq!(output.code, Some(0), "{output:?}");
+    serde_json::from_str(&output.out).unwrap()
+}
+
+async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let began = Instant::now();
+    while !holds().await {
+        assert!(began.elapsed() < PATIENCE, "timed out: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
+async fn the_compose_line_of_milvus_serves_and_keeps_its_keys() {
+    let host = Host::new();
+    let [clients, peers] = ports();
+    let line = format!(
+        "ETCD_AUTO_COMPACTION_MODE=revision ETCD_AUTO_COMPACTION_RETENTION=1000 ETCD_QUOTA_BACKEND_BYTES=4294967296 \
+         ETCD_SNAPSHOT_COUNT=50000 ETCD_LISTEN_PEER_URLS=http://127.0.0.1:{peers} \
+         -advertise-client-urls=http://127.0.0.1:{clients} -listen-client-urls http://0.0.0.0:{clients} --data-dir data"
+    );
+    let member = host.start(&line).ready();
+    put(clients, "kept").await;
+    assert_eq!(
+        voters(clients).await,
+        [format!("default {} {}", url(peers), url(clients))]
+    );
+    assert!(!member.log().contains("ignoring"), "{}", member.log());
+    drop(member);
+    let _member = host.start(&line).ready();
+    assert_eq!(get(clients).await, "kept");
+}
+
+/// Client and peer ports alternate, so no port near a peer port is free for liveness links.
+async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
+    let ports: [u16; 6] = ports();
+    let clients = [ports[0], ports[2], ports[4]];
+    let peer = |index: usize| format!("{scheme}://127.0.0.1:{}", ports[2 * index + 1]);
+    let start = |index: usize| {
+        host.start(&format!(
+            "--name m{index} --listen-client-urls {client} --advertise-client-urls {client} --listen-peer-urls {own} \
+             --initial-advertise-peer-urls {own} --initial-cluster m0={},m1={},m2={} --initial-cluster-state new \
+             --initial-cluster-token t {flags}",
+            peer(0),
+            peer(1),
+            peer(2),
+            client = url(clients[index]),
+            own = peer(index),
+        ))
+    };
+    let mut members = [0, 1, 2].map(start).map(|member| Some(member.ready()));
+    let want = [0, 1, 2].map(|index| format!("m{index} {} {}", peer(index), url(clients[index])));
+    put(clients[0], "before").await;
+    for port in clients {
+        assert_eq!(voters(port).await, want);
+        assert_eq!(get(port).await, "before");
+    }
+
+    let connection = format!(
+        "--seeds {} --deadline-ms 60000 --output json",
+        clients.map(url).join(",")
+    );
+    let leader = || {
+        json(&host.quorate(&format!("leader show {connection}")))["node_id"]
+            .as_u64()
+            .unwrap()
+    };
+    let first = leader();
+    let index = usize::try_from(first).unwrap() - 1;
+    members[index] = None;
+    until("another leader", async || leader() != first).await;
+    let status = json(&host.quorate(&format!("status {connection}")));
+    assert_eq!(status["last_leader_change"]["reason"], "crash", "{status}");
+    put(clients[(index + 1) % 3], "after").await;
+    members[index] = Some(start(index).ready());
+    assert_eq!(get(clients[index]).await, "after");
+}
+
+#[tokio::test]
+async fn three_members_on_one_host() {
+    three_members_detect_a_crash("http", "", &Host::new()).await;
+}
+
+#[tokio::test]
+async fn three_members_with_peer_tls_alone() {
+    let host = Host::new();
+    host.certificate("peers", &Wanted::LOOPBACK);
+    let flags = "--peer-cert-file peers/cert.pem --peer-key-file peers/key.pem --peer-trusted-ca-file peers/ca.pem \
+                 --peer-client-cert-auth";
+    three_members_detect_a_crash("https", flags, &host).await;
+}
+
+#[tokio::test]
+async fn a_member_that_was_added_joins_an_existing_cluster() {
+    let host = Host::new();
+    let [a_clients, a_peers, b_clients, b_peers] = ports();
+    let _a = host
+        .start(&format!("--name a {}", urls(a_clients, a_peers)))
+        .ready();
+    put(a_clients, "shared").await;
+    let request = MemberAddRequest {
+        peer_ur_ls: vec![url(b_peers)],
+        is_learner: false,
+    };
+    let mut cluster = ClusterClient::connect(url(a_clients)).await.unwrap();
+    cluster.member_add(request).await.unwrap();
+    let line = format!(
+        "ETCD_NAME=b ETCD_INITIAL_CLUSTER=a={},b={} ETCD_INITIAL_CLUSTER_STATE=existing {}",
+        url(a_peers),
+        url(b_peers),
+        urls(b_clients, b_peers)
+    );
+    let _b = host.start(&line).ready();
+    assert_eq!(get(b_clients).await, "shared");
+    let b = format!("b {} {}", url(b_peers), url(b_clients));
+    until("b votes", async || voters(a_clients).await.contains(&b)).await;
+}
+
+#[tokio::test]
+async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
+    let host = Host::new();
+    let server_only = Wanted {
+        client: false,
+        ..Wanted::LOOPBACK
+    };
+    host.certificate("server", &server_only);
+    host.certificate("client", &Wanted::LOOPBACK);
+    host.certificate("peers", &Wanted::LOOPBACK);
+    let peer_tls =
+        "--peer-cert-file peers/cert.pem --peer-key-file peers/key.pem --peer-trusted-ca-file peers/ca.pem";
+    for (scheme, flags) in [("http", ""), ("https", peer_tls)] {
+        let [secure, plain, peers] = ports();
+        let line = format!(
+            "--name {scheme} --listen-client-urls https://127.0.0.1:{secure},http://127.0.0.1:{plain} \
+             --advertise-client-urls https://127.0.0.1:{secure} --listen-peer-urls {scheme}://127.0.0.1:{peers} \
+             --cert-file server/cert.pem --key-file server/key.pem --trusted-ca-file client/ca.pem --client-cert-auth \
+             {flags}"
+        );
+        let _member = host.start(&line).ready();
+        let want = format!("{scheme} {scheme}://127.0.0.1:{peers} https://127.0.0.1:{secure}");
+        assert_eq!(voters(plain).await, [want]);
+        let status = |flags: &str| host.quorate(&format!("status --seeds 127.0.0.1:{secure} {flags}"));
+        let with =
+            |own: &str| format!("--tls-ca server/ca.pem --tls-cert {own}/cert.pem --tls-key {own}/key.pem");
+        let known = status(&format!("{} --deadline-ms 60000", with("client")));
+        assert_eq!(known.code, Some(0), "{known:?}");
+        for unknown in ["", "--tls-ca server/ca.pem", with("peers").as_str()] {
+            status(&format!("{unknown} --deadline-ms 500")).assert_failed(3, &[unknown]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_yaml_file_replaces_flags_and_what_is_ignored_is_logged() {
+    let host = Host::new();
+    let [first, second, peers, metrics] = ports();
+    let yaml = format!(
+        "name: filed\nlisten-client-urls: {},{}\nadvertise-client-urls: {}\nlisten-peer-urls: {}\n\
+         listen-metrics-urls: {}\nmax-wals: 5\nclient-transport-security:\n  cert-file:\n  auto-tls: false\n",
+        url(first),
+        url(second),
+        url(second),
+        url(peers),
+        url(metrics),
+    );
+    fs::write(host.path("etcd.yml"), yaml).unwrap();
+    let member = host.start("--config-file etcd.yml --name flagged").ready();
+    put(first, "one store").await;
+    assert_eq!(get(second).await, "one store");
+    assert_eq!(
+        voters(first).await,
+        [format!("filed {} {}", url(peers), url(second))]
+    );
+    assert!(host.path("filed.etcd/IDENTITY").exists());
+    TcpStream::connect(("127.0.0.1", metrics)).unwrap();
+    let log = member.log();
+    assert!(
+        log.contains("ignoring max-wals in etcd.yml") && log.contains("ignoring --name"),
+        "{log}"
+    );
+}
+
+#[tokio::test]
+async fn a_directory_that_was_restored_with_a_liveness_port_opens_it() {
+    let host = Host::new();
+    let [clients, peers, liveness] = ports();
+    let old = host
+        .start(&format!("--name old {}", urls(clients, peers)))
+        .ready();
+    put(clients, "restored").await;
+    json(&host.quorate(&format!(
+        "snapshot save b.snap --seeds {} --deadline-ms 60000 -o json",
+        url(clients)
+    )));
+    drop(old);
+    json(&host.quorate(&format!(
+        "snapshot restore b.snap --data-dir new.etcd --name new --replicas new=127.0.0.1:{clients}/{peers}/{liveness} -o json"
+    )));
+    let _new = host
+        .start(&format!("--name new {}", urls(clients, peers)))
+        .ready();
+    assert_eq!(get(clients).await, "restored");
+    until("the liveness port", async || {
+        TcpStream::connect(("127.0.0.1", liveness)).is_ok()
+    })
+    .await;
+}
+
+#[test]
+fn a_refusal_is_one_line_and_creates_nothing() {
+    let host = Host::new();
+    let [clients, peers] = ports();
+    let cases = [
+        ("--peer-auto-tls", "--peer-auto-tls is not supported"),
+        (
+            "ETCD_CLIENT_CRL_FILE=crl",
+            "ETCD_CLIENT_CRL_FILE is not supported",
+        ),
+        ("--cert-file c --key-file k", "--cert-file would have no effect"),
+        ("--name a ETCD_NAME=b", "both --name and ETCD_NAME"),
+        ("--config-file missing.yml", "cannot read the configuration file"),
+        ("--unheard-of", "unknown flag --unheard-of"),
+    ];
+    for (flags, want) in cases {
+        let output = run(host.etcd(&format!("{} {flags}", urls(clients, peers))));
+        output.assert_failed(2, &[flags]);
+        assert!(output.err.contains(want), "{output:?}");
+    }
+    assert_eq!(names(host.0.path()), ["etcd"]);
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).unwrap();
+    entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect()
+}
+
+#[test]
+fn the_data_directory_of_etcd_is_never_taken_for_empty() {
+    let host = Host::new();
+    let [clients, peers, liveness] = ports();
+    fs::create_dir_all(host.path("data/member/snap")).unwrap();
+    fs::write(host.path("data/member/snap/db"), "bbolt").unwrap();
+    let etcd = format!("--name a --log-level error {}", urls(clients, peers));
+    let serve =
+        format!("serve --name a --replicas a=127.0.0.1:{clients}/{peers}/{liveness} --http off --log error");
+    let cases = [
+        (run(host.etcd(&format!("{etcd} --data-dir data"))), peers),
+        (
+            host.quorate(&format!("etcd {etcd} --data-dir data/member")),
+            peers,
+        ),
+        (host.quorate(&format!("{serve} --data-dir data")), liveness),
+    ];
+    for (output, liveness) in cases {
+        output.assert_failed(1, &[]);
+        let command = format!(
+            "`quorate snapshot restore data/member/snap/db --skip-hash-check --data-dir NEW_DIR --name a \
+             --replicas a=127.0.0.1:{clients}/{peers}/{liveness}`"
+        );
+        assert!(output.err.contains(&command), "{output:?}");
+    }
+    assert_eq!(names(&host.path("data")), ["member"]);
+    assert_eq!(names(&host.path("data/member")), ["snap"]);
+
+    // A replica's own data opens even if etcd's files are beside it.
+    drop(host.start(&format!("{etcd} --data-dir own")).ready());
+    fs::rename(host.path("data/member"), host.path("own/member")).unwrap();
+    host.start(&format!("{etcd} --data-dir own")).ready();
+}
+
+#[test]
+fn the_version_has_the_form_of_etcd_and_the_help_lists_the_flags() {
+    let host = Host::new();
+    for output in [run(host.etcd("-version")), host.quorate("etcd --version")] {
+        let labels: Vec<_> = output
+            .out
+            .lines()
+            .map(|line| line.split(": ").next().unwrap())
+            .collect();
+        assert_eq!(
+            labels[..4],
+            ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch"]
+        );
+        assert!(
+            output
+                .out
+                .starts_with(&format!("etcd Version: {}\n", quorate::ETCD_RELEASE))
+        );
+        assert_eq!(output.code, Some(0));
+    }
+    for output in [run(host.etcd("-h")), host.quorate("etcd --help")] {
+        assert!(
+            output.code == Some(0) && output.out.contains("--peer-crl-file"),
+            "{output:?}"
+        );
+    }
+}
