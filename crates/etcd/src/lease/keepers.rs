@@ -10,6 +10,8 @@
 //! (shutdown, limits, broken rules), nor is the death of this replica, which tells nobody anything. A client that does not answer
 //! pings is silent: it counts as broken after [`super::LeasePolicy::silent_after`], unless it is heard of elsewhere by then.
 //!
+//! A replica that was frozen or has lost the leader reports no breaks from that time: its clients had reason to leave it.
+//!
 //! # What happens then
 //!
 //! Breaks are collected for a moment, in which a burst shows ([`breaks`]), and told to the leader ([`outbox`]), which revokes the
@@ -50,6 +52,10 @@ const QUIET: Duration = Duration::from_millis(50);
 const TELL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two looks for what can be forgotten.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// A gap this long between two looks means that this process was frozen.
+const FROZEN_AFTER: Duration = Duration::from_secs(3);
+/// The time that a replica needs after a freeze to notice the connections that closed meanwhile.
+const CATCH_UP: Duration = Duration::from_secs(2);
 /// What a report of a break may be late by, all in all.
 const LATE: Duration = Duration::from_secs(5);
 
@@ -76,6 +82,10 @@ struct State {
     outbox: Outbox,
     /// When it was last looked for what can be forgotten.
     swept: Duration,
+    /// When it was last looked for what is due.
+    looked: Duration,
+    /// Connections that ended before this may have ended through this replica's own fault.
+    unreliable_until: Duration,
 }
 
 impl<N> Clone for Keepers<N> {
@@ -97,6 +107,8 @@ impl<N: Node> Keepers<N> {
             silent: Breaks::default(),
             outbox: Outbox::new(grace, remember),
             swept: Duration::ZERO,
+            looked: Duration::ZERO,
+            unreliable_until: Duration::ZERO,
         };
         let inner = Inner {
             node,
@@ -170,6 +182,16 @@ impl<N: Node> Keepers<N> {
         self.inner.wake.notify_one();
     }
 
+    /// Notices that this replica was frozen or has lost the leader.
+    fn check_self(&self, state: &mut State, now: Duration) {
+        let was_frozen = now > std::mem::replace(&mut state.looked, now) + FROZEN_AFTER;
+        if was_frozen || *self.inner.node.leader_lost().borrow() {
+            let until = if was_frozen { now + CATCH_UP } else { now };
+            state.unreliable_until = state.unreliable_until.max(until);
+            state.outbox.forget_breaks();
+        }
+    }
+
     /// Judges breaks that are due; gives how many leases were spared.
     fn judge(&self, state: &mut State, now: Duration) -> usize {
         let mut spared = 0;
@@ -190,6 +212,10 @@ impl<N: Node> Keepers<N> {
                 continue;
             }
             for gone in gone {
+                if gone.at < state.unreliable_until {
+                    spared += gone.leases.len();
+                    continue;
+                }
                 let news = |lease| News {
                     connection: gone.connection,
                     host: gone.host,
@@ -209,6 +235,7 @@ impl<N: Node> Keepers<N> {
     fn due(&self, under_way: usize) -> (Vec<(u64, News)>, Duration) {
         let now = self.now();
         let mut state = self.state();
+        self.check_self(&mut state, now);
         let spared = self.judge(&mut state, now);
         if state.swept + SWEEP_EVERY <= now {
             state.swept = now;

@@ -263,6 +263,35 @@ async fn a_stream_that_ends_for_a_lost_leader_is_not_a_broken_connection() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn breaks_that_a_replica_finds_after_a_freeze_are_not_reported() {
+    let here = Here::with_leases(&[7, 8]).await;
+    let (left, crashed) = (ServedConnection::new(None), ServedConnection::new(None));
+    let _streams = (here.keeps(&left, &[7]), here.keeps(&crashed, &[8]));
+    sleep(ms(2_000)).await;
+    tokio::time::advance(ms(15_000)).await;
+    left.ended(Ended::Broken);
+    sleep(ms(3_000)).await;
+    crashed.ended(Ended::Broken);
+    sleep(ms(500)).await;
+    assert_eq!(here.told(), broke(&[8]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_has_lost_the_leader_does_not_blame_silent_clients() {
+    let here = Here::with_leases(&[7]).await;
+    let served = ServedConnection::new(None);
+    let stream = here.keeps(&served, &[7]);
+    sleep(ms(2_000)).await;
+    // When its own network fails, a replica may miss a client's ping before it misses the leader.
+    served.ended(Ended::Silent);
+    stream.abort();
+    sleep(ms(1_000)).await;
+    here.node.loses_leader();
+    sleep(ms(60_000)).await;
+    assert_eq!(here.told(), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_a_policy_there_is_nothing() {
     assert!(Keepers::new(Memory::new(), &LeasePolicy::default()).is_none());
 }

@@ -129,6 +129,12 @@ impl Outbox {
         }
     }
 
+    /// Withdraws all reports of broken connections.
+    pub(super) fn forget_breaks(&mut self) {
+        self.items
+            .retain(|_, item| !matches!(item.news.what, KeeperNewsKind::Broke(_)));
+    }
+
     /// Forgets what does not matter any more.
     pub(super) fn sweep(&mut self, now: Duration) {
         let (grace, remember) = (self.grace, self.remember);
