@@ -12,6 +12,9 @@ use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
 };
 use quorate_local::Plan;
+use socket2::{SockFilter, SockRef};
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
@@ -209,6 +212,55 @@ async fn a_keeper_that_hangs_is_found_out_but_not_so_soon() {
     );
     keeper.kill().unwrap();
     keeper.wait().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
+async fn silent_after_covers_a_dead_host() {
+    let cluster = cluster().await;
+    let address = cluster.processes()[0].client_address();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let relay = listener.local_addr().unwrap().to_string();
+    let mut socket = TcpStream::connect(&address).await.unwrap();
+    let relaying = async {
+        let (mut client, _) = listener.accept().await.unwrap();
+        copy_bidirectional(&mut client, &mut socket).await
+    };
+    let keeping = async {
+        granted(&address, 10).await;
+        let mut keeper = Keeper::open(&relay).await;
+        keeper.renew(10).await;
+        sleep(BOUND).await;
+        keeper
+    };
+    let _keeper = tokio::select! {
+        keeper = keeping => keeper,
+        ended = relaying => panic!("the connection ended: {ended:?}"),
+    };
+    // From here on the kernel drops every packet for this socket: the replica gets no data, ACK, FIN or reset.
+    let drop_all = SockFilter::new(u16::try_from(libc::BPF_RET | libc::BPF_K).unwrap(), 0, 0, 0);
+    SockRef::from(&socket).attach_filter(&[drop_all]).unwrap();
+    let died = Instant::now();
+    revoked(&address, 10).await;
+    assert!(died.elapsed() >= SILENT_AFTER + GRACE, "{:?}", died.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
+async fn a_replica_that_was_frozen_does_not_orphan_the_lease_of_a_client_that_left_it() {
+    let cluster = cluster().await;
+    let followers = cluster.followers().await;
+    let (frozen, other) = (followers[0], followers[1].client_address());
+    let mut keeper = keeper_process(&frozen.client_address(), 10).await;
+    frozen.pause().unwrap();
+    // The client gives up on the connection and opens a stream elsewhere. Its next renewal is not due yet.
+    keeper.kill().unwrap();
+    keeper.wait().unwrap();
+    let _moved = Keeper::open(&other).await;
+    sleep(Duration::from_secs(4)).await;
+    frozen.resume().unwrap();
+    time_enough(&other, 19).await;
+    assert!(lives(&other, 10).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -25,6 +25,7 @@ mod known;
 mod message;
 mod random;
 mod raw;
+mod redials;
 mod resets;
 mod run;
 mod script;
@@ -99,6 +100,9 @@ fn main() -> ExitCode {
             blocking(async move { resets::run(of, &programs).await })
         }));
     }
+    trials.push(trial("redials".to_owned(), obstacle(None), |programs| {
+        blocking(async move { Box::pin(redials::run(&programs)).await })
+    }));
     trials.push(trial("tls".to_owned(), obstacle(None), |programs| {
         blocking(async move { tls::run(&programs).await })
     }));

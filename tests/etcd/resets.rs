@@ -40,13 +40,13 @@ pub(crate) enum Of {
 }
 
 /// A program that keeps a lease; it ends when this is dropped.
-enum Keeper {
+pub(crate) enum Keeper {
     Process(Child),
     Task(JoinHandle<String>),
 }
 
 impl Of {
-    fn keeps(self, programs: &Path, endpoint: &str, lease: i64) -> Result<Keeper, String> {
+    pub(crate) fn keeps(self, programs: &Path, endpoint: &str, lease: i64) -> Result<Keeper, String> {
         match self {
             Self::Go => {
                 let process = Command::new("setpriv")
@@ -80,7 +80,7 @@ impl Of {
 }
 
 impl Keeper {
-    fn lives(&mut self) -> bool {
+    pub(crate) fn lives(&mut self) -> bool {
         match self {
             Self::Process(process) => matches!(process.try_wait(), Ok(None)),
             Self::Task(task) => !task.is_finished(),
@@ -101,13 +101,13 @@ impl Drop for Keeper {
     }
 }
 
-fn leases(address: &str) -> LeaseClient<Channel> {
+pub(crate) fn leases(address: &str) -> LeaseClient<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
     LeaseClient::new(endpoint.connect_lazy())
 }
 
 /// What a lease has left, seconds; -1 when there is none.
-async fn left(address: &str, id: i64) -> Result<i64, String> {
+pub(crate) async fn left(address: &str, id: i64) -> Result<i64, String> {
     let request = LeaseTimeToLiveRequest { id, keys: false };
     let answer = leases(address).lease_time_to_live(request).await;
     Ok(answer.map_err(|status| status.to_string())?.into_inner().ttl)

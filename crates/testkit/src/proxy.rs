@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::io::copy_bidirectional;
@@ -18,7 +19,15 @@ pub struct Proxy {
     address: String,
     /// Cuts the connections that there are now.
     cut: Arc<Mutex<CancellationToken>>,
+    dials: Arc<Dials>,
     task: JoinHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct Dials {
+    count: AtomicUsize,
+    /// Connections are refused until `count` reaches this.
+    refused_until: AtomicUsize,
 }
 
 impl Proxy {
@@ -38,14 +47,38 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         let cut = Arc::new(Mutex::new(CancellationToken::new()));
-        let task = tokio::spawn(accept(listener, host, target, Arc::clone(&cut)));
-        Ok(Self { address, cut, task })
+        let dials = Arc::<Dials>::default();
+        let task = tokio::spawn(accept(
+            listener,
+            host,
+            target,
+            Arc::clone(&cut),
+            Arc::clone(&dials),
+        ));
+        Ok(Self {
+            address,
+            cut,
+            dials,
+            task,
+        })
     }
 
     /// Where to connect to.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Returns how many connections clients have opened, including refused ones.
+    #[must_use]
+    pub fn dials(&self) -> usize {
+        self.dials.count.load(Ordering::SeqCst)
+    }
+
+    /// Closes the next `count` connections as soon as they open. Replaces any earlier count.
+    pub fn refuse(&self, count: usize) {
+        let until = self.dials().saturating_add(count);
+        self.dials.refused_until.store(until, Ordering::SeqCst);
     }
 
     /// Resets all connections.
@@ -66,12 +99,16 @@ async fn accept(
     host: Ipv4Addr,
     target: SocketAddr,
     cut: Arc<Mutex<CancellationToken>>,
+    dials: Arc<Dials>,
 ) {
     // Ends with this task.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             Ok((client, _)) = listener.accept() => {
+                if dials.count.fetch_add(1, Ordering::SeqCst) < dials.refused_until.load(Ordering::SeqCst) {
+                    continue;
+                }
                 let cut = cut.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 connections.spawn(pass(client, host, target, cut));
             }

@@ -1,0 +1,125 @@
+//! What the lease policy does to a live Go client whose connection breaks, with the grace period of the Milvus guide.
+//!
+//! The client survives one failed redial. If it stays away for longer, its lease is revoked and it runs on without knowing:
+//! until its next renewal if it can reconnect, and for a whole TTL after its last renewal if it cannot.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_api::etcdserverpb::LeaseGrantRequest;
+use quorate_local::{Cluster, Plan};
+use quorate_testkit::proxy::Proxy;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::resets::{Keeper, Of, leases, left};
+use crate::servers::{LONG, serves};
+
+const GRACE: Duration = Duration::from_millis(1_500);
+const TTL_S: u8 = 18;
+const TTL: Duration = Duration::from_secs(TTL_S as u64);
+/// A stream binds its lease after one second.
+const BOUND: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(20);
+
+/// etcdctl keeping a lease through a proxy that stands for its host.
+struct Holder {
+    server: String,
+    lease: i64,
+    proxy: Proxy,
+    process: Keeper,
+    /// Just before the first renewal.
+    started: Instant,
+}
+
+impl Holder {
+    async fn start(programs: &Path, server: &str, number: u8) -> Self {
+        let host = Ipv4Addr::new(127, 0, 1, number);
+        let proxy = Proxy::start_from(host, server.parse().unwrap()).await.unwrap();
+        let (lease, ttl) = (i64::from(number), i64::from(TTL_S));
+        let grant = LeaseGrantRequest { id: lease, ttl };
+        leases(server).lease_grant(grant).await.unwrap();
+        let started = Instant::now();
+        let process = Of::Go.keeps(programs, proxy.address(), lease).unwrap();
+        until("etcdctl connects", async || proxy.dials() == 1).await;
+        sleep(BOUND).await;
+        Self {
+            server: server.to_owned(),
+            lease,
+            proxy,
+            process,
+            started,
+        }
+    }
+
+    async fn has_lease(&self) -> bool {
+        left(&self.server, self.lease).await.unwrap() >= 0
+    }
+
+    /// Breaks the connection and refuses new ones until the lease is revoked.
+    async fn lose_lease(&mut self) {
+        let broke = Instant::now();
+        self.proxy.refuse(usize::MAX);
+        self.proxy.reset();
+        until("the lease is revoked", async || !self.has_lease().await).await;
+        assert!(broke.elapsed() >= GRACE, "revoked after {:?}", broke.elapsed());
+        assert!(self.process.lives(), "the holder cannot know yet");
+    }
+
+    /// Waits until etcdctl finds that its lease has ended. Returns the time since the first renewal.
+    async fn notices(&mut self) -> Duration {
+        until("etcdctl exits", async || !self.process.lives()).await;
+        self.started.elapsed()
+    }
+}
+
+async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
+    let polling = async {
+        while !is_done().await {
+            sleep(POLL).await;
+        }
+    };
+    timeout(LONG, polling).await.expect(what);
+}
+
+async fn survives_one_failed_redial(mut holder: Holder) {
+    holder.proxy.refuse(1);
+    holder.proxy.reset();
+    sleep_until(holder.started + TTL).await;
+    assert_eq!(holder.proxy.dials(), 3, "the first connection and two redials");
+    assert!(holder.has_lease().await && holder.process.lives());
+}
+
+async fn notices_at_its_next_renewal(mut holder: Holder) {
+    holder.lose_lease().await;
+    holder.proxy.refuse(0);
+    let after = holder.notices().await;
+    println!("a holder that reconnected noticed {after:?} after its last renewal");
+    assert!((TTL / 3..TTL * 2 / 3).contains(&after), "{after:?}");
+}
+
+async fn notices_after_a_ttl(mut holder: Holder) {
+    holder.lose_lease().await;
+    let after = holder.notices().await;
+    println!("a holder that could not reconnect noticed {after:?} after its last renewal");
+    assert!((TTL..TTL * 4 / 3).contains(&after), "{after:?}");
+}
+
+pub(crate) async fn run(programs: &Path) -> Result<(), String> {
+    let directory = tempfile::tempdir().unwrap();
+    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path())
+        .argument(format!("--lease-orphan-grace={}ms", GRACE.as_millis()));
+    let cluster = Cluster::start(plan).await.unwrap();
+    cluster.ready(LONG).await.unwrap();
+    let seeds = cluster.seeds();
+    for seed in &seeds {
+        serves(seed, || true).await?;
+    }
+    let holder = |number: u8| Holder::start(programs, &seeds[usize::from(number) - 1], number);
+    tokio::join!(
+        async { survives_one_failed_redial(holder(1).await).await },
+        async { notices_at_its_next_renewal(holder(2).await).await },
+        async { notices_after_a_ttl(holder(3).await).await },
+    );
+    Ok(())
+}
