@@ -15,6 +15,8 @@ import tempfile
 import time
 from pathlib import Path
 
+import faults
+
 INSIDE = "QUORATE_MILVUS_BENCH_INSIDE"
 FAULTS = {
     "none": "nothing happens: what the probes and the machine make of a calm time",
@@ -22,6 +24,7 @@ FAULTS = {
     "term": "SIGTERM to the active root coordinator",
     "leader": "SIGKILL to the store's leader",
     "rolling": "SIGTERM to each member of the store, the next when the one before has been back for --pause",
+    **faults.FAULTS,
 }
 # A calm time before a fault, and how long a kind of call must have been well for its outage to be over.
 CALM_SECONDS = 3.0
@@ -93,10 +96,10 @@ def started(name, given, directory):
 
 
 def apply(fault, store, milvus, given):
-    {
+    return {
         "none": lambda: None,
-        "kill": lambda: milvus.strike_active(signal.SIGKILL),
-        "term": lambda: milvus.strike_active(signal.SIGTERM),
+        "kill": lambda: faults.takeover(store, lambda: milvus.strike_active(signal.SIGKILL)),
+        "term": lambda: faults.takeover(store, lambda: milvus.strike_active(signal.SIGTERM)),
         "leader": store.kill_leader,
         "rolling": lambda: store.restart_all(given.pause),
     }[fault]()
@@ -107,13 +110,14 @@ def one_round(fault, name, store, milvus, given):
     import probes
     from process import until
 
+    silent = faults.SilentMember(fault, store, given.ttl) if fault in faults.FAULTS else None
     probes.collection("smoke", name)
     running = probes.Probes(name)
     try:
         until("every kind of call is well", lambda: running.quiet(CALM_SECONDS))
         start = time.monotonic()
-        apply(fault, store, milvus, given)
-        over = lambda: time.monotonic() - start >= given.window and running.quiet(CALM_SECONDS)
+        observed = silent.apply(milvus.fell) if silent else apply(fault, store, milvus, given)
+        over = lambda: time.monotonic() - start >= given.window and (milvus.fell() or running.quiet(CALM_SECONDS))
         try:
             until("every kind of call is well again", over, patience=OUTAGE_SECONDS)
         except TimeoutError as late:
@@ -125,7 +129,7 @@ def one_round(fault, name, store, milvus, given):
     store.mend()
     milvus.mend()
     probes.drop("smoke", name)
-    return gaps, fell, running.failures()
+    return gaps, fell, running.failures(), observed or {}
 
 
 def run(given, directory):
@@ -141,7 +145,7 @@ def run(given, directory):
             # In turns, so that an hour of the machine is not one fault's alone.
             for number in range(1, rounds + 1):
                 for fault in [] if given.standalone else given.fault:
-                    outcome = one_round(fault, f"round_{fault}_{number}", store, milvus, given)
+                    outcome = one_round(fault, f"round_{fault}_{number}".replace("-", "_"), store, milvus, given)
                     report.add(name, fault, number, *outcome)
             if not given.standalone:
                 # A process whose session was lost learns of it at its next keepalive, and ends then.

@@ -16,11 +16,13 @@ class Report:
         self.rounds = []
         self.late = []
 
-    def add(self, store, fault, number, gaps, fell, failures):
+    def add(self, store, fault, number, gaps, fell, failures, observed):
         one = {"store": store, "fault": fault, "round": number, "gaps_s": rounded(gaps), "fell": fell, "failures": failures}
+        one.update(observed)
         self.rounds.append(one)
         self.write({"kind": "round", **self.about, **one})
         shown = "  ".join(f"{kind} {seconds(gap)}" for kind, gap in gaps.items())
+        shown += "".join(f"  {name} {value}" for name, value in observed.items())
         print(f"{store} {fault} {number}: {shown}{'; ended by themselves: ' + ', '.join(fell) if fell else ''}", flush=True)
 
     def afterwards(self, store, fell):

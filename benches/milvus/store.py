@@ -11,6 +11,7 @@ import subprocess
 import time
 from pathlib import Path
 
+from faults import FIRST_GROUP
 from process import Process, body, until
 
 HOST = "127.0.0.1"
@@ -117,7 +118,7 @@ class Quorate(Store):
         flags = ["--name", names[number], "--replicas", listed, "--bind", HOST]
         flags += ["--data-dir", str(self.directory / names[number]), "--http", f"{HOST}:{self.port(number, 4)}"]
         log = self.directory / f"{names[number]}.log"
-        return Process(names[number], [self.binary, "serve", *flags], log, env={**os.environ, **self.settings})
+        return Process(names[number], [self.binary, "serve", *flags], log, env={**os.environ, **self.settings}, group=FIRST_GROUP + number)
 
 
 class Etcd(Store):
@@ -144,4 +145,4 @@ class Etcd(Store):
             "log-level": "warn",
         }
         command = [self.binary, *(f"--{flag}={value}" for flag, value in flags.items())]
-        return Process(f"e{number}", command, self.directory / f"e{number}.log")
+        return Process(f"e{number}", command, self.directory / f"e{number}.log", group=FIRST_GROUP + number)
