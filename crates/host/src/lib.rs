@@ -6,6 +6,7 @@
 //! [`Network`], in a crate of its own), name-resolution policy, retries.
 
 mod answered;
+mod certificate;
 mod clock;
 mod connection;
 pub mod entropy;
@@ -17,6 +18,7 @@ mod network;
 mod priority;
 
 pub use answered::Mishap;
+pub use certificate::CertificateName;
 pub use clock::{Clock, SystemClock};
 pub use connection::{Connection, Ended, ServedConnection};
 pub use files::open_files_max;

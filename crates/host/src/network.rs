@@ -13,6 +13,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
+use crate::certificate::CertificateName;
 use crate::first_to_end::TcpFirstToEnd;
 
 /// A boxed future, as object-safe traits need it.
@@ -59,6 +60,7 @@ pub trait Network: Send + Sync + 'static {
 pub struct Stream {
     io: Box<dyn Io>,
     remote: Option<SocketAddr>,
+    certificate_name: Option<CertificateName>,
     /// See [`AsyncWrite::is_write_vectored`] below.
     is_asked: AtomicBool,
 }
@@ -69,6 +71,7 @@ impl Stream {
         Self {
             io: Box::new(io),
             remote: None,
+            certificate_name: None,
             is_asked: AtomicBool::new(false),
         }
     }
@@ -82,6 +85,19 @@ impl Stream {
             remote: Some(remote),
             ..self
         }
+    }
+
+    /// Records where the TLS handshake of an accepted connection puts the client's name.
+    #[must_use]
+    pub fn with_certificate_name(mut self, name: CertificateName) -> Self {
+        self.certificate_name = Some(name);
+        self
+    }
+
+    /// The client's name on a connection that was accepted with TLS.
+    #[must_use]
+    pub fn certificate_name(&self) -> Option<CertificateName> {
+        self.certificate_name.clone()
     }
 
     /// Where an accepted connection comes from, if the transport knows: for people only.

@@ -12,12 +12,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use quorate_host::{BoxFuture, Listen, Listener, Stream};
+use quorate_host::{BoxFuture, CertificateName, Listen, Listener, Stream};
 use rustls::{InvalidMessage, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+
+use crate::certificate::common_name;
 
 /// A handshake that takes longer is given up.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,8 +60,9 @@ impl Listen for Accepting {
             let stream = self.below.accept().await?;
             let from = stream.remote();
             let acceptor = TlsAcceptor::from((self.config)());
-            let greeting = greet(acceptor, stream, Arc::clone(&self.told));
-            let accepted = Stream::new(Accepted::Greeting(Box::pin(greeting)));
+            let name = CertificateName::default();
+            let greeting = greet(acceptor, stream, name.clone(), Arc::clone(&self.told));
+            let accepted = Stream::new(Accepted::Greeting(Box::pin(greeting))).with_certificate_name(name);
             Ok(match from {
                 Some(from) => accepted.coming_from(from),
                 None => accepted,
@@ -72,10 +75,22 @@ impl Listen for Accepting {
     }
 }
 
-async fn greet(acceptor: TlsAcceptor, stream: Stream, told: Arc<Told>) -> io::Result<TlsStream<Stream>> {
+async fn greet(
+    acceptor: TlsAcceptor,
+    stream: Stream,
+    name: CertificateName,
+    told: Arc<Told>,
+) -> io::Result<TlsStream<Stream>> {
     let from = stream.remote();
     match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream).into_fallible()).await {
-        Ok(Ok(stream)) => Ok(stream),
+        Ok(Ok(stream)) => {
+            // After a successful handshake, rustls has a chain only if the client CA verified it.
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            if let Some(verified) = chain.first().and_then(|leaf| common_name(leaf)) {
+                name.set(verified);
+            }
+            Ok(stream)
+        }
         Ok(Err((error, stream))) => {
             told.tell(from, &error);
             let _ = timeout(LINGER, hang_up(stream)).await;

@@ -1,4 +1,4 @@
-//! Reads the subject, serial number and validity of a certificate, for messages. Trust decisions are left to rustls.
+//! Reads the subject, serial number and validity of a certificate. Trust decisions are left to rustls.
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{DateTime, Decode, Reader, SliceReader, Tag, Tagged};
@@ -6,7 +6,8 @@ use der::{DateTime, Decode, Reader, SliceReader, Tag, Tagged};
 /// Longer subject names are cut.
 const NAME_CHARS_MAX: usize = 64;
 /// The encoded object identifiers of common name (2.5.4.3) and organization (2.5.4.10).
-const NAMES: [&[u8]; 2] = [&[0x55, 4, 3], &[0x55, 4, 10]];
+const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+const ORGANIZATION: &[u8] = &[0x55, 4, 10];
 
 /// The fields of a certificate that appear in messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,12 +25,7 @@ pub(crate) struct Facts {
 impl Facts {
     /// Reads a certificate (RFC 5280, section 4.1); `None` if it is malformed.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
-        let certificate = children(AnyRef::from_der(der).ok()?)?;
-        let fields = children(*certificate.first()?)?;
-        let is_v1 = !fields.first()?.tag().is_context_specific();
-        let [serial, _algorithm, _issuer, validity, subject, ..] = fields[usize::from(!is_v1)..] else {
-            return None;
-        };
+        let (is_v1, [serial, _algorithm, _issuer, validity, subject]) = fields(der)?;
         let [not_before, not_after] = children(validity)?[..] else {
             return None;
         };
@@ -41,6 +37,39 @@ impl Facts {
             is_v1,
         })
     }
+}
+
+/// The subject's common name, exactly as written. Of several, the last counts, as in etcd.
+pub(crate) fn common_name(der: &[u8]) -> Option<String> {
+    let (_, [.., subject]) = fields(der)?;
+    let value = attributes(subject, COMMON_NAME)?.pop()?;
+    let is_text = matches!(
+        value.tag(),
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::TeletexString
+    );
+    let name = str::from_utf8(value.value()).ok()?;
+    (is_text && !name.is_empty()).then(|| name.to_owned())
+}
+
+/// Whether the certificate is of version 1, and its fields from the serial number to the subject.
+fn fields(der: &[u8]) -> Option<(bool, [AnyRef<'_>; 5])> {
+    let certificate = children(AnyRef::from_der(der).ok()?)?;
+    let fields = children(*certificate.first()?)?;
+    let is_v1 = !fields.first()?.tag().is_context_specific();
+    Some((is_v1, *fields[usize::from(!is_v1)..].first_chunk()?))
+}
+
+/// The values of a subject's attributes of one type.
+fn attributes<'a>(subject: AnyRef<'a>, wanted: &[u8]) -> Option<Vec<AnyRef<'a>>> {
+    let sets = children(subject)?.into_iter().filter_map(children);
+    let values = sets
+        .flatten()
+        .filter_map(children)
+        .filter_map(|attribute| match attribute[..] {
+            [id, value] if id.value() == wanted => Some(value),
+            _ => None,
+        });
+    Some(values.collect())
 }
 
 /// Seconds since the Unix epoch.
@@ -67,14 +96,8 @@ fn time(value: AnyRef<'_>) -> Option<DateTime> {
 
 /// The first common name of a subject, or else its organization.
 fn name(subject: AnyRef<'_>) -> Option<String> {
-    let sets = children(subject)?.into_iter().filter_map(children);
-    let attributes: Vec<_> = sets.flatten().filter_map(children).collect();
-    let value = NAMES.iter().find_map(|wanted| {
-        attributes.iter().find_map(|attribute| match attribute[..] {
-            [id, value] if id.value() == *wanted => Some(value),
-            _ => None,
-        })
-    })?;
+    let first = |wanted| attributes(subject, wanted)?.first().copied();
+    let value = first(COMMON_NAME).or_else(|| first(ORGANIZATION))?;
     let text = String::from_utf8_lossy(value.value());
     let shown = text.chars().take(NAME_CHARS_MAX);
     Some(shown.map(|c| if c.is_control() { '?' } else { c }).collect())
@@ -140,6 +163,21 @@ mod tests {
                 let _ = Facts::read(&bad);
             }
         }
+    }
+
+    #[test]
+    fn the_common_name_is_exact_and_nothing_stands_in_for_it() {
+        let long = format!("root\0{}", "x".repeat(100));
+        assert_eq!(common_name(&issued(&long)), Some(long));
+
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name = rcgen::DistinguishedName::new();
+        params
+            .distinguished_name
+            .push(rcgen::DnType::OrganizationName, "root");
+        let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        assert_eq!(Facts::read(certificate.der()).unwrap().subject, "root");
+        assert_eq!(common_name(certificate.der()), None);
     }
 
     #[test]

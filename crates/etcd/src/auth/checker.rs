@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use quorate_host::{BoxFuture, Clock};
 use quorate_replica::Replica;
-use quorate_replica::machine::KvNeed;
+use quorate_replica::machine::{KvAuthRule, KvNeed};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
+use tonic::service::Routes;
+use tower::util::MapRequestLayer;
 
 use super::guard::{Credentials, Denied, Guard};
 
@@ -16,6 +18,7 @@ use super::guard::{Credentials, Denied, Guard};
 pub struct TokenChecker {
     replica: Replica,
     pub(crate) guard: Guard,
+    is_certificate_user: bool,
 }
 
 impl TokenChecker {
@@ -25,6 +28,38 @@ impl TokenChecker {
         Self {
             replica,
             guard: Guard::with(clock, token_ttl),
+            is_certificate_user: false,
+        }
+    }
+
+    /// Sets whether [`Self::with_certificate_users`] has any effect. It has none by default.
+    #[must_use]
+    pub fn client_cert_user(mut self, enabled: bool) -> Self {
+        self.is_certificate_user = enabled;
+        self
+    }
+
+    /// Makes the common name of a verified client certificate the user of requests to `routes` that have no token, if that is enabled.
+    #[must_use]
+    pub fn with_certificate_users(&self, routes: Routes) -> Routes {
+        if !self.is_certificate_user {
+            return routes;
+        }
+        let certificates = Arc::clone(&self.guard.certificates);
+        let attach = MapRequestLayer::new(move |mut request: axum::extract::Request| {
+            certificates.attach(&mut request);
+            request
+        });
+        Routes::from(routes.into_axum_router().layer(attach))
+    }
+
+    /// Asks for a login when a certificate's user is not enough: our clients send their password only then.
+    fn or_login(&self, credentials: &Credentials, denied: Denied) -> Denied {
+        match denied {
+            Denied::Rule(_) if self.guard.certified(credentials).is_some() => {
+                Denied::Rule(KvAuthRule::UserEmpty)
+            }
+            other => other,
         }
     }
 
@@ -42,6 +77,7 @@ impl TokenChecker {
             self.guard
                 .require_recent(&self.replica, &credentials, &KvNeed::Known, deadline)
                 .await
+                .map_err(|denied| self.or_login(&credentials, denied))
         })
     }
 
@@ -59,6 +95,7 @@ impl TokenChecker {
             self.guard
                 .require(&self.replica, &credentials, &KvNeed::Root, deadline)
                 .await
+                .map_err(|denied| self.or_login(&credentials, denied))
         })
     }
 }

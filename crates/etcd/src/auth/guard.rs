@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::certificate::CertificateTokens;
 use super::clock::TokenClock;
 use super::freshness::{Freshness, Recent};
 use super::seen::Seen;
@@ -23,8 +24,6 @@ use crate::node::{self, Node};
 
 /// Proposals of one call: a further one follows when what the user had proved was out of date where it was applied.
 const ATTEMPTS: usize = 3;
-/// In the head of a call, the first that is there counts. The second is what HTTP gateways pass on.
-const TOKEN_KEYS: [&str; 2] = ["token", "authorization"];
 /// Whatever stands before a token in such a head.
 const BEARER: &str = "Bearer ";
 
@@ -35,7 +34,7 @@ pub(crate) struct Credentials(Option<Box<str>>);
 impl Credentials {
     /// Out of the head of a call.
     pub(crate) fn of(metadata: &MetadataMap) -> Self {
-        let token = TOKEN_KEYS.iter().find_map(|key| metadata.get(*key));
+        let token = token::HEADERS.iter().find_map(|key| metadata.get(*key));
         let token = token.and_then(|token| token.to_str().ok());
         Self(token.map(|token| token.strip_prefix(BEARER).unwrap_or(token).into()))
     }
@@ -65,6 +64,7 @@ pub(crate) struct Guard {
     seen: Arc<Seen>,
     freshness: Arc<Freshness>,
     clock: Arc<TokenClock>,
+    pub(super) certificates: Arc<CertificateTokens>,
 }
 
 impl Guard {
@@ -78,6 +78,7 @@ impl Guard {
             seen: Arc::new(Seen::new(token_ttl)),
             freshness: Arc::default(),
             clock: Arc::new(TokenClock::new(clock)),
+            certificates: Arc::new(CertificateTokens::new()),
         }
     }
 
@@ -91,10 +92,21 @@ impl Guard {
         token::give(secret, by, self.clock.issue_ms())
     }
 
+    /// The caller, if a client certificate names it.
+    pub(super) fn certified(&self, shown: &Credentials) -> Option<KvCaller> {
+        self.certificates.caller(shown.0.as_deref()?)
+    }
+
     /// The caller, or `None` if the request has no token.
     fn caller(&self, image: &Image, shown: &Credentials) -> Result<Option<KvCaller>, Denied> {
         if shown.0.is_none() {
             return Ok(None);
+        }
+        if let Some(by) = self.certified(shown) {
+            return match image.kv_auth().user(&by.user) {
+                Some(_) => Ok(Some(by)),
+                None => Err(Denied::Rule(KvAuthRule::PermissionDenied)),
+            };
         }
         let is_live = |token: &Token| self.seen.is_good(token, self.clock.check_ms(), Instant::now());
         let token = shown.verified(image).filter(is_live);
@@ -236,13 +248,22 @@ impl Guard {
         command: Command,
         deadline: Instant,
     ) -> Result<Reply, Status> {
-        if !node.auth_is_on() && shown.0.is_none() {
-            return node::decide(node, command, deadline).await;
+        if !node.auth_is_on() {
+            if shown.0.is_none() {
+                return node::decide(node, command, deadline).await;
+            }
+            // Many clients have certificates and no users. They take no image of the state, which would slow down writes.
+            if let Some(by) = self.certified(shown) {
+                return node::decide(node, Command::By(by, Box::new(command)), deadline).await;
+            }
         }
         let unavailable = |unavailable| error::unavailable(&unavailable);
         let mut image = node.read_stale().map_err(unavailable)?;
         for _ in 1..ATTEMPTS {
             let proposal = self.proposal(node, image, shown, &command, deadline).await?;
+            if proposal.grows_kv() && node.space().is_full() {
+                return Err(error::no_space());
+            }
             match node.propose(proposal, deadline).await.map_err(unavailable)? {
                 Ok(reply) => return Ok(reply),
                 Err(Refusal::KvAuth {

@@ -2,12 +2,13 @@
 //!
 //! Promises: what may be done stands with the machine, in etcd's words; who does it is told by a token ([`token`]) that every
 //! replica accepts; passwords are derived from before anything is proposed ([`password`]) and never written or logged. What is
-//! asked of users and roles is answered from the state that judged the question. Left out on purpose: JSON web tokens and the
-//! common names of certificates. A change of users or roles moves neither the keys' revision nor the watches that go on:
+//! asked of users and roles is answered from the state that judged the question. Left out on purpose: JSON web tokens.
+//! A change of users or roles moves neither the keys' revision nor the watches that go on:
 //! those were judged when they were created, as in etcd.
 //!
 //! Where things are: `guard` is what the other services ask, `freshness` chooses the state that it checks, `token` and `seen` are what callers show.
 
+mod certificate;
 mod checker;
 mod clock;
 mod freshness;

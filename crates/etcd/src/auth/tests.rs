@@ -301,6 +301,17 @@ async fn users_and_roles_are_for_root_and_everybody_sees_their_own() {
 }
 
 #[tokio::test]
+async fn the_quota_also_applies_to_users() {
+    let memory = Memory::new();
+    enable(&memory);
+    memory.leaves_room(0);
+    let kv = Kv::new(memory, Guard::new());
+    let (code, _) = told(kv.put(by("one", put_request("a", "v"))).await);
+    assert_eq!(code, Code::ResourceExhausted);
+    assert!(kv.delete_range(by("one", delete_request("a", ""))).await.is_ok());
+}
+
+#[tokio::test]
 async fn operators_are_root() {
     let (auth, _) = services();
     enable(&auth.node);

@@ -12,6 +12,9 @@
 use quorate_replica::machine::{KvCaller, KvSecret};
 use ring::hmac;
 
+/// The headers that carry a token; the first that is present counts. HTTP clients use the second.
+pub(super) const HEADERS: [&str; 2] = ["token", "authorization"];
+
 const FORMAT: u8 = 1;
 /// In front of the name.
 const HEAD_BYTES: usize = 17;

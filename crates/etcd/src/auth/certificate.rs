@@ -1,0 +1,106 @@
+//! The common name of a verified client certificate as a user.
+//!
+//! The services know a caller by the token in the request's metadata, which they also pass on to each other. So a request
+//! that has a certificate and no token gets a token here. It is marked with a key that never leaves this process, so no
+//! client can make one.
+
+use http::{HeaderValue, Request};
+use quorate_host::{CertificateName, entropy};
+use quorate_replica::machine::KvCaller;
+
+use super::token::HEADERS;
+
+/// Issues and reads the tokens that stand for certificates.
+pub(super) struct CertificateTokens {
+    key: u128,
+}
+
+impl CertificateTokens {
+    pub(super) fn new() -> Self {
+        Self {
+            key: entropy::random_u128(),
+        }
+    }
+
+    /// Gives the request a token for its certificate. As in etcd, a token of its own takes precedence.
+    pub(super) fn attach<B>(&self, request: &mut Request<B>) {
+        if HEADERS
+            .iter()
+            .any(|header| request.headers().contains_key(*header))
+        {
+            return;
+        }
+        let Some(name) = request
+            .extensions()
+            .get::<CertificateName>()
+            .and_then(CertificateName::get)
+        else {
+            return;
+        };
+        let token = format!(
+            "{:x}/{}",
+            self.key,
+            base16ct::lower::encode_string(name.as_bytes())
+        );
+        let mut token = HeaderValue::try_from(token).expect("hexadecimal digits are a valid header value");
+        token.set_sensitive(true);
+        request.headers_mut().insert(HEADERS[0], token);
+    }
+
+    /// The user, if this process issued the token for a certificate.
+    pub(super) fn caller(&self, token: &str) -> Option<KvCaller> {
+        let (key, name) = token.split_once('/')?;
+        if u128::from_str_radix(key, 16).ok()? != self.key {
+            return None;
+        }
+        Some(KvCaller {
+            user: String::from_utf8(base16ct::lower::decode_vec(name).ok()?).ok()?,
+            // A certificate stays valid when its user's password changes.
+            revision: u64::MAX,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(name: &str) -> Request<()> {
+        let certificate = CertificateName::default();
+        certificate.set(name.to_owned());
+        let mut request = Request::new(());
+        request.extensions_mut().insert(certificate);
+        request
+    }
+
+    #[test]
+    fn only_the_process_that_saw_the_certificate_accepts_its_token() {
+        let tokens = CertificateTokens::new();
+        let mut request = request("zoë / ops");
+        tokens.attach(&mut request);
+        let token = request.headers()["token"].to_str().expect("ASCII");
+        assert_eq!(tokens.caller(token).expect("a user").user, "zoë / ops");
+        assert_eq!(CertificateTokens::new().caller(token), None);
+        for other in ["", "/", "/726f6f74", "0/726f6f74"] {
+            assert_eq!(tokens.caller(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_request_with_a_token_or_without_a_certificate_is_unchanged() {
+        let tokens = CertificateTokens::new();
+        for header in HEADERS {
+            let mut request = request("root");
+            request
+                .headers_mut()
+                .insert(header, HeaderValue::from_static("own"));
+            let before = request.headers().clone();
+            tokens.attach(&mut request);
+            assert_eq!(*request.headers(), before);
+        }
+        let mut anonymous = Request::new(());
+        anonymous.extensions_mut().insert(CertificateName::default());
+        tokens.attach(&mut anonymous);
+        assert!(anonymous.headers().is_empty());
+    }
+}

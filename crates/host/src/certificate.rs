@@ -1,0 +1,22 @@
+//! The identity that TLS has verified for a connection.
+
+use std::sync::{Arc, OnceLock};
+
+/// The common name of the other side's verified certificate. It is in the extensions of every request on a client connection.
+///
+/// The handshake runs when a connection is first read, so clones share the name that it sets then.
+#[derive(Debug, Clone, Default)]
+pub struct CertificateName(Arc<OnceLock<String>>);
+
+impl CertificateName {
+    /// Records the name after the certificate was verified. Only the first call counts.
+    pub fn set(&self, name: String) {
+        let _ = self.0.set(name);
+    }
+
+    /// `None` before the handshake, and without a certificate that has a common name.
+    #[must_use]
+    pub fn get(&self) -> Option<&str> {
+        self.0.get().map(String::as_str)
+    }
+}
