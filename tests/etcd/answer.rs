@@ -126,8 +126,9 @@ impl Answer {
     }
 
     /// Puts the names of numbers that a server chose in the place of these.
-    pub(crate) fn name(&mut self, names: &BTreeMap<String, i64>) {
-        for (name, number) in names {
+    pub(crate) fn name(&mut self, names: &BTreeMap<String, i128>) {
+        // Quorate's member ids are small enough to occur in any value. They are masked anyway.
+        for (name, number) in names.iter().filter(|(_, number)| number.abs() >= 1_000) {
             for form in [number.to_string(), format!("{number:x}")] {
                 self.replace(&form, &format!("${name}"));
             }
@@ -158,7 +159,9 @@ impl Answer {
         }
         time_left(&mut lines);
         sorted_keys_of_leases(&mut lines);
-        Self(PER_MEMBER.iter().fold(lines, |lines, list| folded(lines, list)))
+        let mut lines = PER_MEMBER.iter().fold(lines, |lines, list| folded(lines, list));
+        unstarted_members_last(&mut lines);
+        Self(lines)
     }
 }
 
@@ -193,6 +196,34 @@ fn sorted_keys_of_leases(lines: &mut [Line]) {
     for (line, value) in keys.iter_mut().zip(values) {
         line.value = value;
     }
+}
+
+/// etcd orders members by their random ids, so an unstarted one, which has no name, can be anywhere in the list.
+fn unstarted_members_last(lines: &mut [Line]) {
+    let entry = |line: &Line| entry_of(&line.path, "members[");
+    let named: Vec<String> = lines
+        .iter()
+        .filter(|line| line.field() == "name")
+        .filter_map(entry)
+        .collect();
+    if lines
+        .iter()
+        .filter_map(entry)
+        .all(|member| named.contains(&member))
+    {
+        return;
+    }
+    for line in &mut *lines {
+        if let Some(member) = entry(line) {
+            let state = if named.contains(&member) {
+                "started"
+            } else {
+                "unstarted"
+            };
+            line.path = line.path.replacen(&member, &format!("members[{state}]"), 1);
+        }
+    }
+    lines.sort_by_key(entry);
 }
 
 /// Leaves out entries of a list that are as the one before them, so that clusters of any size look alike.

@@ -34,6 +34,8 @@ pub(crate) const AREAS: &[Area] = &[
     area("watch"),
     area("etcdctl_more"),
     area("cluster"),
+    area("alarms"),
+    area("member_add"),
     area("lock"),
     area("election"),
     area("auth"),

@@ -34,12 +34,12 @@ pub(crate) fn parse(kind: MessageDescriptor, text: &str) -> Result<DynamicMessag
 }
 
 /// A number anywhere in a message, by the names of its fields.
-pub(crate) fn number(message: &DynamicMessage, path: &[&str]) -> Option<i64> {
+pub(crate) fn number(message: &DynamicMessage, path: &[&str]) -> Option<i128> {
     let (first, rest) = path.split_first()?;
     let value = message.get_field_by_name(first)?;
     match value.as_message() {
         Some(inner) => number(inner, rest),
-        None => value.as_i64(),
+        None => value.as_i64().map(i128::from).or(value.as_u64().map(i128::from)),
     }
 }
 

@@ -134,12 +134,12 @@ pub(crate) struct Stream {
     /// Things that came and were not taken.
     untaken: VecDeque<Thing>,
     /// Of the last answer with events: its watch and the revision that it ended with, when that should be complete.
-    last: Option<(i64, i64)>,
+    last: Option<(i128, i128)>,
 }
 
 /// An event, an answer without any, or the stream's end.
 struct Thing {
-    watch: i64,
+    watch: i128,
     lines: Vec<Line>,
 }
 
@@ -168,7 +168,7 @@ impl Stream {
                         _ => vec![Line::new("end", "in order")],
                     };
                     self.untaken.push_back(Thing {
-                        watch: i64::MAX,
+                        watch: i128::MAX,
                         lines,
                     });
                     break;

@@ -11,7 +11,7 @@
 //! every Range key: "a"                the same at each replica; they must say the same
 //! gone Range key: "a"                 again and again until it finds nothing; the last answer counts
 //! there Range key: "a"               again and again until it finds something
-//! let L = LeaseGrant TTL: 60          keeps the answer's lease as $L, which stands for it from then on ($L.hex: in hexadecimal)
+//! let L = LeaseGrant TTL: 60          keeps the answer's lease or member id as $L, which stands for it from then on ($L.hex: in hexadecimal)
 //! token T = Authenticate name: "a"   keeps the answer's token as T
 //! as T Put key: "a"                  any of these with that token; a name that is none is sent as it is
 //! begin c Lock name: "l"              begins a call that may take long and goes on
@@ -289,7 +289,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// Puts in what stands for something longer: `$times(3)[x]`, and numbers that a server chose.
-pub(crate) fn expand(text: &str, names: &BTreeMap<String, i64>) -> Result<String, String> {
+pub(crate) fn expand(text: &str, names: &BTreeMap<String, i128>) -> Result<String, String> {
     const TIMES: &str = "$times(";
     let mut expanded = String::new();
     let mut rest = text;

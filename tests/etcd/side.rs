@@ -30,7 +30,7 @@ pub(crate) struct Side {
     at: usize,
     streams: BTreeMap<String, Stream>,
     calls: BTreeMap<String, JoinHandle<Result<DynamicMessage, Status>>>,
-    names: BTreeMap<String, i64>,
+    names: BTreeMap<String, i128>,
     tokens: BTreeMap<String, String>,
     /// What is sent with the step at hand.
     token: Option<String>,
@@ -83,7 +83,8 @@ impl Side {
                 let answer = self.raw_call(self.at, method, message).await?;
                 let number = |message| {
                     let number = message::number(message, &["ID"]);
-                    number.or_else(|| message::number(message, &["leader", "lease"]))
+                    let number = number.or_else(|| message::number(message, &["leader", "lease"]));
+                    number.or_else(|| message::number(message, &["member", "ID"]))
                 };
                 if let Ok(message) = &answer
                     && let Some(number) = number(message)

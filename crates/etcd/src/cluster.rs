@@ -5,19 +5,20 @@
 
 use quorate_api::etcdserverpb::cluster_server;
 use quorate_api::etcdserverpb::{
-    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
     MemberUpdateResponse, ResponseHeader,
 };
 use quorate_replica::MemberChange;
-use quorate_replica::machine::KvNeed;
-use quorate_types::Revision;
+use quorate_replica::machine::{Command, KvNeed, NewMember, Reply};
+use quorate_types::{NodeId, Revision};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::auth::{Credentials, Guard};
-use crate::convert::member::{self, Addition, Scheme};
-use crate::group::{Group, Roster};
+use crate::convert::Declined;
+use crate::convert::member::{self, Addition, Members, Scheme};
+use crate::group::{self, Group};
 use crate::{deadline, error};
 
 /// What a call ends with.
@@ -32,9 +33,12 @@ pub(crate) struct Cluster<N> {
 
 impl<N: Group> Cluster<N> {
     /// The members as this replica knows them.
-    async fn known(&self) -> Result<Roster, Status> {
-        let known = self.node.roster().await;
-        known.map_err(|unavailable| error::unavailable(&unavailable))
+    async fn known(&self) -> Result<Members, Status> {
+        let unavailable = |unavailable| error::unavailable(&unavailable);
+        // In this order, a member that starts meanwhile is in at least one of the two.
+        let pending = self.node.read_stale().map_err(unavailable)?.pending_members();
+        let started = self.node.roster().await.map_err(unavailable)?;
+        Ok(Members::new(started, pending))
     }
 
     /// Checks the caller behind a read barrier, so [`Self::known`] is current afterwards.
@@ -43,10 +47,26 @@ impl<N: Group> Cluster<N> {
         required.await.map_err(error::denied)
     }
 
-    /// Changes members, and gives those after it.
-    async fn change(&self, change: MemberChange, deadline: Instant) -> Result<Roster, Status> {
-        let changed = self.node.change_members(change, deadline).await;
-        changed.map_err(|error| error::member(&error))
+    /// Applies a change, and lists the members after it.
+    async fn change(
+        &self,
+        before: Members,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> Result<Vec<Member>, Status> {
+        let mut pending = before.unstarted;
+        pending.retain(|pending| !change.remove.contains(&pending.node));
+        let started = self.node.change_members(change, deadline).await;
+        let started = started.map_err(|error| error::member(&error))?;
+        Ok(Members::new(started, pending).listed(self.scheme))
+    }
+
+    /// Adds or moves an unstarted member. Returns its node id, and whether it existed before.
+    async fn change_unstarted(&self, command: Command, deadline: Instant) -> Result<(NodeId, bool), Status> {
+        match group::decide_if_supported(&self.node, command, deadline).await? {
+            Reply::PendingMemberChanged { node, existed } => Ok((node, existed)),
+            _ => Err(Status::internal("unexpected result of a membership change")),
+        }
     }
 
     /// etcd leaves the revision out of these.
@@ -62,13 +82,24 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
         self.require(&shown, KvNeed::Root, deadline).await?;
-        let roster = self.known().await?;
-        let addition = member::addition(&addresses, request.is_learner, &roster);
-        let (node, roster) = match addition.map_err(error::declined)? {
-            Addition::Joined(node) => (node, roster),
-            Addition::Promote(node) => (node, self.change(member::promotes(node), deadline).await?),
+        let before = self.known().await?;
+        let addition = member::addition(addresses, request.is_learner, &before);
+        let (node, members) = match addition.map_err(error::declined)? {
+            Addition::Joined(node) => (node, before.listed(self.scheme)),
+            Addition::Promote(node) => (node, self.change(before, member::promotes(node), deadline).await?),
+            Addition::Unstarted(peer_address) => {
+                let command = Command::AddPendingMember(NewMember {
+                    name: String::new(),
+                    peer_address,
+                    promote: !request.is_learner,
+                });
+                let (node, existed) = self.change_unstarted(command, deadline).await?;
+                if existed {
+                    return Err(error::declined(Declined::PeerUrlTaken));
+                }
+                (node, self.known().await?.listed(self.scheme))
+            }
         };
-        let members = member::listed(&roster, self.scheme);
         Ok(Response::new(MemberAddResponse {
             header: Some(self.header()),
             member: members.iter().find(|member| member.id == node.0).cloned(),
@@ -80,12 +111,12 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         let shown = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         self.require(&shown, KvNeed::Root, deadline).await?;
-        let roster = self.known().await?;
-        let change = member::removal(request.id, &roster).map_err(error::declined)?;
-        let roster = self.change(change, deadline).await?;
+        let before = self.known().await?;
+        let change = member::removal(request.id, &before).map_err(error::declined)?;
+        let members = self.change(before, change, deadline).await?;
         Ok(Response::new(MemberRemoveResponse {
             header: Some(self.header()),
-            members: member::listed(&roster, self.scheme),
+            members,
         }))
     }
 
@@ -93,14 +124,24 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         let shown = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         self.require(&shown, KvNeed::Root, deadline).await?;
-        let roster = self.known().await?;
-        let id = member::known(request.id, &roster).map_err(error::declined)?;
+        let before = self.known().await?;
+        let node = before.find(request.id).map_err(error::declined)?;
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
-        let change = member::update(id, addresses, &roster).map_err(error::declined)?;
-        let roster = self.change(change, deadline).await?;
+        let peer_address = member::free_address(addresses, Some(node), &before).map_err(error::declined)?;
+        let members = if before.is_unstarted(node) {
+            let command = Command::MovePendingMember { node, peer_address };
+            let (_, existed) = self.change_unstarted(command, deadline).await?;
+            if !existed {
+                return Err(error::declined(Declined::MemberNotFound));
+            }
+            self.known().await?.listed(self.scheme)
+        } else {
+            self.change(before, member::relocation(node, peer_address), deadline)
+                .await?
+        };
         Ok(Response::new(MemberUpdateResponse {
             header: Some(self.header()),
-            members: member::listed(&roster, self.scheme),
+            members,
         }))
     }
 
@@ -115,10 +156,10 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
                 .require_local(&self.node, &shown, &KvNeed::Known, deadline);
             required.await.map_err(error::denied)?;
         }
-        let roster = self.known().await?;
+        let members = self.known().await?.listed(self.scheme);
         Ok(Response::new(MemberListResponse {
             header: Some(self.header()),
-            members: member::listed(&roster, self.scheme),
+            members,
         }))
     }
 
@@ -126,12 +167,12 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         let shown = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         self.require(&shown, KvNeed::Root, deadline).await?;
-        let roster = self.known().await?;
-        let change = member::promotion(request.id, &roster).map_err(error::declined)?;
-        let roster = self.change(change, deadline).await?;
+        let before = self.known().await?;
+        let change = member::promotion(request.id, &before).map_err(error::declined)?;
+        let members = self.change(before, change, deadline).await?;
         Ok(Response::new(MemberPromoteResponse {
             header: Some(self.header()),
-            members: member::listed(&roster, self.scheme),
+            members,
         }))
     }
 }

@@ -1,9 +1,8 @@
 //! Calls on a group in memory: members r1 to r3 vote, r4 learns.
 
-use quorate_api::etcdserverpb::Member;
 use quorate_api::etcdserverpb::cluster_server::Cluster as _;
 use quorate_replica::{MemberError, Unavailable};
-use quorate_types::{NodeId, Term};
+use quorate_types::Term;
 use tonic::Code;
 
 use super::*;
@@ -124,6 +123,42 @@ async fn who_has_joined_is_added() {
 }
 
 #[tokio::test]
+async fn a_member_is_listed_as_unstarted_until_it_joins() {
+    for (is_learner, not_promoted) in [(true, "in sync with leader"), (false, "a learner member")] {
+        let service = service();
+        let added = add(&service, &["http://new:2380"], is_learner)
+            .await
+            .expect("added")
+            .into_inner();
+        let unstarted = Member {
+            id: 6,
+            peer_ur_ls: vec!["http://new:2380".to_owned()],
+            is_learner,
+            ..Member::default()
+        };
+        assert_eq!(added.member.as_ref(), Some(&unstarted));
+        assert_eq!(
+            added.members,
+            [members(&[1, 2, 3], &[4]), vec![unstarted]].concat()
+        );
+        assert_eq!(
+            list(&service, true).await.expect("a list").into_inner().members,
+            added.members
+        );
+
+        let taken = error(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
+        assert_eq!(told(add(&service, &["http://new:2380"], true).await), taken);
+        assert_eq!(told(update(&service, 4, &["http://new:2380"]).await), taken);
+        assert_eq!(told(update(&service, 6, &["http://r1:2380"]).await), taken);
+        assert!(told(promote(&service, 6).await).1.ends_with(not_promoted));
+        let moved = update(&service, 6, &["http://other:2380"]).await.expect("moved");
+        assert_eq!(moved.into_inner().members[4].peer_ur_ls, ["http://other:2380"]);
+        let removed = remove(&service, 6).await.expect("removed");
+        assert_eq!(removed.into_inner().members, members(&[1, 2, 3], &[4]));
+    }
+}
+
+#[tokio::test]
 async fn what_fits_no_member_is_refused_in_etcds_words() {
     let service = service();
     let bad_urls = || error(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
@@ -133,9 +168,8 @@ async fn what_fits_no_member_is_refused_in_etcds_words() {
     }
     let many = vec!["http://r4:2380/"; 100_000];
     assert_eq!(told(add(&service, &many, true).await), bad_urls());
-    let (code, text) = told(add(&service, &["http://new:2380"], true).await);
-    assert_eq!(code, Code::FailedPrecondition);
-    assert!(text.contains("start it first"), "{text}");
+    let several = add(&service, &["http://new:2380", "http://other:2380"], true).await;
+    assert_eq!(told(several).0, Code::Unimplemented);
 
     let not_found = || error(Code::NotFound, "etcdserver: member not found");
     for id in [0, 5, u64::MAX] {

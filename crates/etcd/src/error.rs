@@ -5,7 +5,7 @@
 //! of `quorate/v1`, which etcd's clients do not know.
 
 use http::Response;
-use quorate_replica::machine::{KvAuthRule, Refusal};
+use quorate_replica::machine::{KvAlarmKind, KvAuthRule, Refusal};
 use quorate_replica::{MemberError, TransferError, Unavailable};
 use tonic::{Code, Status};
 
@@ -46,10 +46,8 @@ pub(crate) fn declined(declined: Declined) -> Status {
         Declined::NotLeader => "etcdserver: not leader",
         Declined::BadTransferee => "etcdserver: bad leader transferee",
         Declined::NoDowngrade => "etcdserver: no inflight downgrade job",
-        Declined::MemberNotJoined => {
-            "etcdserver: no replica has joined from there; start it first, with an empty data directory and a list of \
-             replicas that names it and a member (quorate serve --join): it joins by itself as a learner, and is then \
-             promoted"
+        Declined::LearnerNotReady => {
+            "etcdserver: can only promote a learner member which is in sync with leader"
         }
         // Not "no leader": etcd's clients would ask for ever, without a word.
         Declined::NoSnapshot => {
@@ -59,9 +57,7 @@ pub(crate) fn declined(declined: Declined) -> Status {
         Declined::SeveralPeerUrls => {
             return Status::unimplemented("etcdserver: a member has one peer URL; give only one");
         }
-        Declined::AlarmsNotRaised => {
-            return Status::unimplemented("etcdserver: alarms are not raised by clients");
-        }
+        Declined::UnknownAlarm => return Status::invalid_argument("etcdserver: unknown alarm type"),
         // etcd, too, passes these on as errors that it does not know.
         Declined::TransferTooLong => {
             return Status::unknown("etcdserver: request timed out, leader transfer took too long");
@@ -79,9 +75,7 @@ pub(crate) fn member(error: &MemberError) -> Status {
         MemberError::Stopped => return stopped(),
         MemberError::Busy => return too_many_requests(),
         MemberError::OutcomeUnknown => return timed_out(),
-        MemberError::Behind { .. } => {
-            "etcdserver: can only promote a learner member which is in sync with leader"
-        }
+        MemberError::Behind { .. } => return declined(Declined::LearnerNotReady),
         MemberError::QuorumAtRisk { .. } | MemberError::LastVoter => {
             "etcdserver: re-configuration failed due to not enough started members"
         }
@@ -117,6 +111,12 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         Refusal::KvKeyNotFound => Status::invalid_argument("etcdserver: key not found"),
         Refusal::KvLeaseNotFound { .. } => Status::not_found("etcdserver: requested lease not found"),
         Refusal::KvLeaseExists { .. } => Status::failed_precondition("etcdserver: lease already exists"),
+        Refusal::KvAlarm {
+            kind: KvAlarmKind::NoSpace,
+        } => no_space(),
+        Refusal::KvAlarm {
+            kind: KvAlarmKind::Corrupt,
+        } => Status::data_loss("etcdserver: corrupt cluster"),
         Refusal::KvAuth { rule: of } => rule(*of),
         // Some member runs a release without etcd's keys.
         Refusal::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),

@@ -133,9 +133,9 @@ fn what_is_declined() {
             "etcdserver: unknown method",
         ),
         (
-            Declined::AlarmsNotRaised,
-            Code::Unimplemented,
-            "etcdserver: alarms are not raised by clients",
+            Declined::UnknownAlarm,
+            Code::InvalidArgument,
+            "etcdserver: unknown alarm type",
         ),
     ];
     for (what, code, text) in cases {
@@ -143,7 +143,6 @@ fn what_is_declined() {
     }
     // What etcd has no words for says what to do, in one line.
     for (what, code, hint) in [
-        (Declined::MemberNotJoined, precondition, "quorate serve --join"),
         (Declined::NoSnapshot, precondition, "quorate recover"),
         (Declined::SeveralPeerUrls, Code::Unimplemented, "give only one"),
     ] {

@@ -5,11 +5,14 @@
 use std::future::Future;
 
 use bytes::Bytes;
+use quorate_replica::machine::{Command, Reply};
 use quorate_replica::{MemberChange, MemberError, Replica, Role, TransferError, Unavailable};
 use quorate_types::{Index, Member, NodeId};
 use tokio::time::Instant;
+use tonic::Status;
 
-use crate::node::Node;
+use crate::error;
+use crate::node::{self, Node};
 
 /// Members, and whether each votes.
 pub type Roster = Vec<(Member, bool)>;
@@ -38,6 +41,19 @@ pub trait Group: Node {
 
     /// The whole state, at least as new as everything that was acknowledged before.
     fn state_file(&self, deadline: Instant) -> impl Future<Output = Result<StateFile, Unavailable>> + Send;
+}
+
+/// Proposes a command of a recent feature level, unless a member of an earlier release would stop at it. Call it behind a read barrier.
+pub(crate) async fn decide_if_supported<N: Node>(
+    node: &N,
+    command: Command,
+    deadline: Instant,
+) -> Result<Reply, Status> {
+    let supported = node.read_stale().map(|image| image.supports(&command));
+    supported
+        .map_err(|unavailable| error::unavailable(&unavailable))?
+        .map_err(|refusal| error::refused(&refusal))?;
+    node::decide(node, command, deadline).await
 }
 
 /// How far a replica is, as it knows by itself.

@@ -12,21 +12,22 @@ use futures_util::{Stream, stream};
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::maintenance_server;
 use quorate_api::etcdserverpb::{
-    AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeRequest, DowngradeResponse,
-    HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse,
-    SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
+    AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse, DowngradeRequest,
+    DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
+    MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 use quorate_replica::Unavailable;
-use quorate_replica::machine::{Image, KvHash, KvNeed};
+use quorate_replica::machine::{Command, Image, KvAlarm, KvHash, KvNeed, Reply};
 use quorate_types::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
+use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::auth::{Credentials, Denied, Guard};
-use crate::convert::{Declined, maintenance as convert, signed, unsigned};
-use crate::group::{Group, StateFile};
+use crate::convert::{Declined, alarm, maintenance as convert, signed, unsigned};
+use crate::group::{self, Group, StateFile};
 use crate::limits::{HASHES_MAX, SNAPSHOTS_MAX};
 use crate::{deadline, error};
 
@@ -79,6 +80,28 @@ impl<N: Group> Maintenance<N> {
         admitted.map(|(image, _)| image).map_err(error::denied_bare)
     }
 
+    fn active_alarms(&self, image: &Image) -> Vec<KvAlarm> {
+        alarm::active(image, self.node.stamp().node, &self.node.space())
+    }
+
+    /// Raises or clears an alarm. Returns it, unless there was nothing to clear.
+    async fn set_alarm(
+        &self,
+        alarm: KvAlarm,
+        active: bool,
+        deadline: Instant,
+    ) -> Result<Option<KvAlarm>, Status> {
+        // Without a proposal, so that `etcdctl alarm disarm` also works at an earlier feature level.
+        if !active && !self.image()?.kv_alarms().contains(&alarm) {
+            return Ok(None);
+        }
+        let command = Command::SetKvAlarm { alarm, active };
+        let reply = group::decide_if_supported(&self.node, command, deadline).await?;
+        let (kind, member) = (alarm.kind, alarm.member);
+        tracing::warn!(%kind, member, "a client {} an alarm", if active { "raised" } else { "cleared" });
+        Ok((active || reply == Reply::KvAlarmSet { was_active: true }).then_some(alarm))
+    }
+
     /// The state that this replica has.
     fn image(&self) -> Result<Image, Status> {
         let image = self.node.read_stale();
@@ -96,11 +119,26 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         let required = self.require(request.metadata(), need).await;
         required.map_err(error::denied)?;
         // The check passed a read barrier, so a replica that is cut off does not report that all is well.
-        let image = self.image()?;
-        let stamp = self.node.stamp();
-        let alarms = convert::alarms(request.get_ref(), stamp.node, &self.node.space());
-        let alarms = alarms.map_err(error::declined)?;
-        let header = Some(stamp.header(image.kv_revision()));
+        let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
+        let has_type = request.alarm != i32::from(AlarmType::None);
+        let alarms = match (AlarmAction::try_from(request.action), alarm::named(&request)) {
+            (Err(_), _) => return Err(error::declined(Declined::UnknownMethod)),
+            (Ok(AlarmAction::Get), named) => {
+                let mut alarms = self.active_alarms(&self.image()?);
+                alarms.retain(|alarm| !has_type || named.is_some_and(|named| named.kind == alarm.kind));
+                alarms
+            }
+            (Ok(AlarmAction::Activate), None) if has_type => {
+                return Err(error::declined(Declined::UnknownAlarm));
+            }
+            (Ok(_), None) => Vec::new(),
+            (Ok(action), Some(alarm)) => Vec::from_iter(
+                self.set_alarm(alarm, action == AlarmAction::Activate, deadline)
+                    .await?,
+            ),
+        };
+        let alarms = alarms.into_iter().map(alarm::message).collect();
+        let header = Some(self.node.stamp().header(self.image()?.kv_revision()));
         Ok(Response::new(AlarmResponse { header, alarms }))
     }
 
@@ -109,7 +147,8 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         required.map_err(error::denied)?;
         let image = self.image()?;
         let header = self.node.stamp().header(image.kv_revision());
-        let status = convert::status(header, &self.node.space(), self.node.progress());
+        let alarms = self.active_alarms(&image);
+        let status = convert::status(header, &self.node.space(), &alarms, self.node.progress());
         Ok(Response::new(status))
     }
 

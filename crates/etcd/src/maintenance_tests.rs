@@ -335,3 +335,68 @@ async fn there_is_nothing_to_defragment_to_silence_or_to_go_back_to() {
     let cut_off = told(alarm(get).await);
     assert_eq!(cut_off, error(Code::Unavailable, "etcdserver: no leader"));
 }
+
+async fn alarm_call(service: &Maintenance<Memory>, action: AlarmAction, alarm: i32) -> Answer<AlarmResponse> {
+    let request = AlarmRequest {
+        action: action.into(),
+        member_id: 7,
+        alarm,
+    };
+    service.alarm(Request::new(request)).await
+}
+
+#[tokio::test]
+async fn an_alarm_is_listed_and_blocks_puts_until_it_is_cleared() {
+    use AlarmAction::{Activate, Deactivate, Get};
+    let (kv, service) = services();
+    let (none, no_space, corrupt, unknown) = (0, 1, 2, 77);
+    let (full, damaged) = (Some(Code::ResourceExhausted), Some(Code::DataLoss));
+    let steps = [
+        (Activate, none, vec![], None),
+        (Activate, no_space, vec![no_space], full),
+        (Activate, no_space, vec![no_space], full),
+        (Activate, corrupt, vec![corrupt], damaged),
+        (Get, none, vec![no_space, corrupt], damaged),
+        (Get, corrupt, vec![corrupt], damaged),
+        (Get, unknown, vec![], damaged),
+        (Deactivate, unknown, vec![], damaged),
+        (Deactivate, corrupt, vec![corrupt], full),
+        (Deactivate, corrupt, vec![], full),
+        (Deactivate, no_space, vec![no_space], None),
+    ];
+    for (action, kind, want, put_error) in steps {
+        let alarms = alarm_call(&service, action, kind)
+            .await
+            .expect("a response")
+            .into_inner()
+            .alarms;
+        let want = Vec::from_iter(want.into_iter().map(|alarm| AlarmMember { member_id: 7, alarm }));
+        assert_eq!(alarms, want, "{action:?} {kind}");
+        let put = kv.put(Request::new(put_request("a", "v"))).await;
+        assert_eq!(
+            put.err().map(|status| status.code()),
+            put_error,
+            "{action:?} {kind}"
+        );
+    }
+    assert_eq!(
+        told(alarm_call(&service, Activate, unknown).await).0,
+        Code::InvalidArgument
+    );
+}
+
+#[tokio::test]
+async fn no_alarm_enters_the_log_while_a_member_runs_an_earlier_release() {
+    let memory = Memory::of_the_first_level();
+    let service = Maintenance::new(memory.clone(), Guard::new());
+    let position = memory.image().position();
+    let raised = alarm_call(&service, AlarmAction::Activate, 1).await;
+    assert_eq!(
+        told(raised),
+        error(Code::FailedPrecondition, "etcdserver: not capable")
+    );
+    alarm_call(&service, AlarmAction::Deactivate, 1)
+        .await
+        .expect("nothing to clear");
+    assert_eq!(memory.image().position(), position);
+}

@@ -1,18 +1,12 @@
-//! What operators ask and are told, in etcd's words.
-//!
-//! Promises: figures are those of the replica that answers, and none is invented: where Quorate has nothing that fits, a
-//! field has its zero. The one alarm is that of room for keys, which ends by itself when there is some again. Left out on purpose: that of
-//! damage, which nothing here raises (a replica whose state differs from its majority's stops itself), and downgrades.
+//! `Status` and `Downgrade` in etcd's messages. Figures are those of the replica that responds; a field with no equivalent is zero.
 
-use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
-use quorate_api::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmType, DowngradeRequest, ResponseHeader, StatusResponse,
-};
+use quorate_api::etcdserverpb::{DowngradeRequest, ResponseHeader, StatusResponse};
 use quorate_replica::KvSpace;
-use quorate_types::{Index, NodeId};
+use quorate_replica::machine::KvAlarm;
+use quorate_types::Index;
 
-use super::{Declined, Invalid, signed};
+use super::{Declined, Invalid, alarm, signed};
 use crate::group::Progress;
 
 /// The release of etcd whose interface this is: its clients compare it with the one in which something came. Quorate's own
@@ -20,18 +14,19 @@ use crate::group::Progress;
 pub const ETCD_RELEASE: &str = "3.5.33";
 
 /// How a replica is.
-pub(crate) fn status(header: ResponseHeader, space: &KvSpace, progress: Progress) -> StatusResponse {
+pub(crate) fn status(
+    header: ResponseHeader,
+    space: &KvSpace,
+    alarms: &[KvAlarm],
+    progress: Progress,
+) -> StatusResponse {
     let index = |index: Option<Index>| index.map_or(0, |index| index.0);
-    // In memory nothing is free between rows, so that what is allocated is in use.
-    let bytes = signed(space.taken_bytes);
+    // In memory nothing is free between rows, so that what is allocated is in use. etcdctl 3.6 divides by the size.
+    let bytes = signed(space.taken_bytes.max(1));
     let no_leader = progress
         .leader
         .is_none()
         .then(|| "etcdserver: no leader".to_owned());
-    // As etcd writes an alarm, down to the space at its end.
-    let alarm = space
-        .is_full()
-        .then(|| format!("memberID:{} alarm:NOSPACE ", header.member_id));
     StatusResponse {
         version: ETCD_RELEASE.to_owned(),
         db_size: bytes,
@@ -40,31 +35,15 @@ pub(crate) fn status(header: ResponseHeader, space: &KvSpace, progress: Progress
         raft_index: index(progress.committed),
         raft_term: header.raft_term,
         raft_applied_index: index(progress.applied),
-        errors: no_leader.into_iter().chain(alarm).chain(progress.fault).collect(),
+        errors: no_leader
+            .into_iter()
+            .chain(alarms.iter().map(alarm::text))
+            .chain(progress.fault)
+            .collect(),
         db_size_quota: signed(space.quota_bytes),
         is_learner: progress.is_learner,
         header: Some(header),
         ..StatusResponse::default()
-    }
-}
-
-/// The alarms of `member` that a request is about. None is silenced while its reason lasts.
-pub(crate) fn alarms(
-    request: &AlarmRequest,
-    member: NodeId,
-    space: &KvSpace,
-) -> Result<Vec<AlarmMember>, Declined> {
-    let no_space = AlarmMember {
-        member_id: member.0,
-        alarm: AlarmType::Nospace.into(),
-    };
-    match AlarmAction::try_from(request.action) {
-        Ok(AlarmAction::Get) => Ok(Vec::from_iter(space.is_full().then_some(no_space))),
-        Ok(AlarmAction::Deactivate) => Ok(Vec::new()),
-        // etcd, too, raises nothing then.
-        Ok(AlarmAction::Activate) if request.alarm == i32::from(AlarmType::None) => Ok(Vec::new()),
-        Ok(AlarmAction::Activate) => Err(Declined::AlarmsNotRaised),
-        Err(_) => Err(Declined::UnknownMethod),
     }
 }
 
@@ -93,6 +72,9 @@ fn is_release(version: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorate_replica::machine::KvAlarmKind;
+    use quorate_types::NodeId;
+
     use super::*;
 
     const ROOM: KvSpace = KvSpace {
@@ -138,61 +120,28 @@ mod tests {
             db_size_quota: 5_000,
             downgrade_info: None,
         };
-        assert_eq!(status(header(), &ROOM, progress), want);
+        assert_eq!(status(header(), &ROOM, &[], progress), want);
         let faulty = Progress {
             fault: Some("the disk failed".to_owned()),
             ..Progress::default()
         };
-        let told = status(header(), &FULL, faulty);
+        let alarms = [(KvAlarmKind::NoSpace, 2), (KvAlarmKind::Corrupt, 0)]
+            .map(|(kind, member)| KvAlarm { kind, member });
+        let told = status(header(), &FULL, &alarms, faulty);
         assert_eq!(
             told.errors,
             [
                 "etcdserver: no leader",
                 "memberID:2 alarm:NOSPACE ",
+                "alarm:CORRUPT ",
                 "the disk failed"
             ]
         );
         assert_eq!((told.leader, told.raft_index, told.raft_applied_index), (0, 0, 0));
-        let huge = KvSpace {
-            taken_bytes: u64::MAX,
-            quota_bytes: u64::MAX,
-        };
-        assert_eq!(status(header(), &huge, Progress::default()).db_size, i64::MAX);
-    }
-
-    #[test]
-    fn the_one_alarm_is_of_room() {
-        let (get, activate, deactivate) = (0, 1, 2);
-        let (none, no_space, corrupt) = (0, 1, 2);
-        let cases = [
-            (get, none, Ok(vec![])),
-            (get, corrupt, Ok(vec![])),
-            (get, 77, Ok(vec![])),
-            (activate, none, Ok(vec![])),
-            (activate, no_space, Err(Declined::AlarmsNotRaised)),
-            (activate, corrupt, Err(Declined::AlarmsNotRaised)),
-            (activate, 77, Err(Declined::AlarmsNotRaised)),
-            (deactivate, none, Ok(vec![])),
-            (deactivate, no_space, Ok(vec![])),
-            (3, none, Err(Declined::UnknownMethod)),
-            (-1, none, Err(Declined::UnknownMethod)),
-        ];
-        for (action, alarm, want) in cases {
-            let request = AlarmRequest {
-                action,
-                member_id: u64::MAX,
-                alarm,
-            };
-            assert_eq!(alarms(&request, NodeId(2), &ROOM), want, "{request:?}");
-            let raised = AlarmMember {
-                member_id: 2,
-                alarm: no_space,
-            };
-            let want = match action == get {
-                true => Ok(vec![raised]),
-                false => want,
-            };
-            assert_eq!(alarms(&request, NodeId(2), &FULL), want, "{request:?}, full");
+        for (taken_bytes, want) in [(0, 1), (u64::MAX, i64::MAX)] {
+            let space = KvSpace { taken_bytes, ..ROOM };
+            let status = status(header(), &space, &[], Progress::default());
+            assert_eq!((status.db_size, status.db_size_in_use), (want, want));
         }
     }
 

@@ -1,13 +1,11 @@
-//! Members as etcd's clients name and see them, and what their wishes come to here.
+//! Members as etcd's clients see them, and what each of their requests changes. The leader decides whether a change is safe.
 //!
-//! In etcd a member is added first and started then. Here a replica that is started joins by itself, as a learner; so adding
-//! a member confirms that it has joined, and lets it vote if that is asked for. Promises: what is taken over has etcd's
-//! outcome (afterwards a member with this URL is a learner, or votes); what has no meaning here is [`Declined`], by etcd's
-//! name where etcd has one. Left out on purpose: whether a change is safe, which the leader decides.
+//! A replica may be added before it starts, as in etcd, or join first as a learner. Adding it then confirms or promotes it.
 
 use std::collections::BTreeSet;
 
 use quorate_api::etcdserverpb as pb;
+use quorate_replica::machine::PendingMember;
 use quorate_replica::{MemberChange, Relocation};
 use quorate_types::{Member, NodeId, check_address};
 
@@ -42,16 +40,73 @@ impl Scheme {
     }
 }
 
-/// What adding a member comes to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The members of the Raft group, and those that were added and have not started.
+pub(crate) struct Members {
+    /// Each with whether it is a voter.
+    started: Vec<(Member, bool)>,
+    pub(crate) unstarted: Vec<PendingMember>,
+}
+
+impl Members {
+    pub(crate) fn new(started: Vec<(Member, bool)>, mut pending: Vec<PendingMember>) -> Self {
+        pending.retain(|pending| !started.iter().any(|(member, _)| pending.started_as(member)));
+        Self {
+            started,
+            unstarted: pending,
+        }
+    }
+
+    /// As in etcd, an unstarted member has no name and no client URL.
+    pub(crate) fn listed(&self, scheme: Scheme) -> Vec<pb::Member> {
+        let unstarted = self.unstarted.iter().map(|pending| {
+            let address = Some(&pending.new.peer_address).filter(|address| !address.is_empty());
+            pb::Member {
+                id: pending.node.0,
+                peer_ur_ls: Vec::from_iter(address.map(|address| scheme.peer_url(address))),
+                is_learner: !pending.new.promote,
+                ..pb::Member::default()
+            }
+        });
+        let mut members = listed(&self.started, scheme);
+        members.extend(unstarted);
+        members
+    }
+
+    /// The node id, if it is a member's.
+    pub(crate) fn find(&self, id: u64) -> Result<NodeId, Declined> {
+        let mut nodes = self.peer_addresses().map(|(node, _)| node);
+        nodes.find(|node| node.0 == id).ok_or(Declined::MemberNotFound)
+    }
+
+    pub(crate) fn is_unstarted(&self, node: NodeId) -> bool {
+        self.unstarted.iter().any(|pending| pending.node == node)
+    }
+
+    fn peer_addresses(&self) -> impl Iterator<Item = (NodeId, &String)> {
+        let started = self
+            .started
+            .iter()
+            .map(|(member, _)| (member.node, &member.peer_address));
+        started.chain(
+            self.unstarted
+                .iter()
+                .map(|pending| (pending.node, &pending.new.peer_address)),
+        )
+    }
+}
+
+/// What `MemberAdd` does.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Addition {
-    /// It has joined, which is all that was asked for.
+    /// Adds an unstarted member with this peer address.
+    Unstarted(String),
+    /// Nothing: it has joined as a learner already.
     Joined(NodeId),
-    /// It has joined and is to vote.
+    /// Promotes a learner that has joined already.
     Promote(NodeId),
 }
 
-/// The members as etcd shows them.
+/// The started members as etcd lists them.
 pub(crate) fn listed(roster: &[(Member, bool)], scheme: Scheme) -> Vec<pb::Member> {
     let listed = |(member, votes): &(Member, bool)| pb::Member {
         id: member.node.0,
@@ -82,42 +137,43 @@ fn address(url: &str) -> Result<String, Invalid> {
     }
 }
 
-/// Adding a member.
 pub(crate) fn addition(
-    addresses: &BTreeSet<String>,
+    addresses: BTreeSet<String>,
     is_learner: bool,
-    roster: &[(Member, bool)],
+    members: &Members,
 ) -> Result<Addition, Declined> {
-    let named = roster
+    let is_joined = |(member, votes): &&(Member, bool)| !votes && addresses.iter().eq([&member.peer_address]);
+    let joined = members
+        .started
         .iter()
-        .filter(|(member, _)| addresses.contains(&member.peer_address));
-    let named: Vec<_> = named.map(|(member, votes)| (member.node, *votes)).collect();
-    match named[..] {
-        [] => Err(Declined::MemberNotJoined),
-        // A member has one address here.
-        [(node, false)] if addresses.len() == 1 => Ok(match is_learner {
-            true => Addition::Joined(node),
-            false => Addition::Promote(node),
-        }),
-        _ => Err(Declined::PeerUrlTaken),
-    }
+        .find(is_joined)
+        .map(|(member, _)| member.node);
+    let address = free_address(addresses, joined, members)?;
+    Ok(match joined {
+        None => Addition::Unstarted(address),
+        Some(node) if is_learner => Addition::Joined(node),
+        Some(node) => Addition::Promote(node),
+    })
 }
 
-/// Removing a member.
-pub(crate) fn removal(id: u64, roster: &[(Member, bool)]) -> Result<MemberChange, Declined> {
-    let (member, _) = find(id, roster)?;
+pub(crate) fn removal(id: u64, members: &Members) -> Result<MemberChange, Declined> {
     Ok(MemberChange {
-        remove: BTreeSet::from([member.node]),
+        remove: BTreeSet::from([members.find(id)?]),
         force: true,
         ..MemberChange::default()
     })
 }
 
-/// Letting a learner vote.
-pub(crate) fn promotion(id: u64, roster: &[(Member, bool)]) -> Result<MemberChange, Declined> {
-    match find(id, roster)? {
-        (_, true) => Err(Declined::MemberNotLearner),
-        (member, false) => Ok(promotes(member.node)),
+pub(crate) fn promotion(id: u64, members: &Members) -> Result<MemberChange, Declined> {
+    let node = members.find(id)?;
+    let votes = members
+        .started
+        .iter()
+        .any(|(member, votes)| member.node == node && *votes);
+    match members.unstarted.iter().find(|pending| pending.node == node) {
+        None if !votes => Ok(promotes(node)),
+        Some(pending) if !pending.new.promote => Err(Declined::LearnerNotReady),
+        _ => Err(Declined::MemberNotLearner),
     }
 }
 
@@ -130,36 +186,31 @@ pub(crate) fn promotes(node: NodeId) -> MemberChange {
     }
 }
 
-/// The node id, when it is a member's.
-pub(crate) fn known(id: u64, roster: &[(Member, bool)]) -> Result<NodeId, Declined> {
-    find(id, roster).map(|(member, _)| member.node)
-}
-
-/// Giving a member another URL.
-pub(crate) fn update(
-    node: NodeId,
+/// The only one of `addresses`, unless a member other than `owner` has it.
+pub(crate) fn free_address(
     mut addresses: BTreeSet<String>,
-    roster: &[(Member, bool)],
-) -> Result<MemberChange, Declined> {
-    let has_one = |(other, _): &(Member, bool)| other.node != node && addresses.contains(&other.peer_address);
-    if roster.iter().any(has_one) {
+    owner: Option<NodeId>,
+    members: &Members,
+) -> Result<String, Declined> {
+    if members
+        .peer_addresses()
+        .any(|(node, address)| Some(node) != owner && addresses.contains(address))
+    {
         return Err(Declined::PeerUrlTaken);
     }
-    let (Some(peer_address), None) = (addresses.pop_first(), addresses.first()) else {
-        return Err(Declined::SeveralPeerUrls);
-    };
-    Ok(MemberChange {
+    match (addresses.pop_first(), addresses.first()) {
+        (Some(address), None) => Ok(address),
+        _ => Err(Declined::SeveralPeerUrls),
+    }
+}
+
+/// The change that gives a started member another peer address.
+pub(crate) fn relocation(node: NodeId, peer_address: String) -> MemberChange {
+    MemberChange {
         relocate: Some(Relocation { node, peer_address }),
         force: true,
         ..MemberChange::default()
-    })
-}
-
-fn find(id: u64, roster: &[(Member, bool)]) -> Result<&(Member, bool), Declined> {
-    let mut members = roster.iter();
-    members
-        .find(|(member, _)| member.node == NodeId(id))
-        .ok_or(Declined::MemberNotFound)
+    }
 }
 
 #[cfg(test)]
@@ -226,7 +277,7 @@ mod tests {
 
     #[test]
     fn what_adding_comes_to() {
-        let roster = roster(&[1, 2, 3], &[4, 5]);
+        let members = Members::new(roster(&[1, 2, 3], &[4, 5]), Vec::new());
         let (joined, promote) = (
             |id| Ok(Addition::Joined(NodeId(id))),
             |id| Ok(Addition::Promote(NodeId(id))),
@@ -238,13 +289,13 @@ mod tests {
                 "nobody",
                 &["http://r9:2380"],
                 true,
-                Err(Declined::MemberNotJoined),
+                Ok(Addition::Unstarted("r9:2380".to_owned())),
             ),
             (
                 "its port for clients",
                 &["http://r4:2379"],
                 false,
-                Err(Declined::MemberNotJoined),
+                Ok(Addition::Unstarted("r4:2379".to_owned())),
             ),
             ("a voter", &["http://r1:2380"], true, Err(Declined::PeerUrlTaken)),
             (
@@ -268,13 +319,13 @@ mod tests {
         ];
         for (case, given, is_learner, want) in cases {
             let addresses = addresses(&urls(given)).expect("good URLs");
-            assert_eq!(addition(&addresses, is_learner, &roster), want, "{case}");
+            assert_eq!(addition(addresses, is_learner, &members), want, "{case}");
         }
     }
 
     #[test]
     fn who_is_removed_and_who_is_promoted() {
-        let roster = roster(&[1, 2, 3], &[4]);
+        let members = Members::new(roster(&[1, 2, 3], &[4]), Vec::new());
         let change = |promote: &[u64], remove: &[u64]| MemberChange {
             promote: promote.iter().copied().map(NodeId).collect(),
             remove: remove.iter().copied().map(NodeId).collect(),
@@ -290,14 +341,14 @@ mod tests {
             (u64::MAX, not_found(), not_found()),
         ];
         for (id, removed, promoted) in cases {
-            assert_eq!(removal(id, &roster), removed, "{id}");
-            assert_eq!(promotion(id, &roster), promoted, "{id}");
+            assert_eq!(removal(id, &members), removed, "{id}");
+            assert_eq!(promotion(id, &members), promoted, "{id}");
         }
     }
 
     #[test]
     fn a_member_moves_to_one_address_that_is_free() {
-        let roster = roster(&[1, 2, 3], &[4]);
+        let members = Members::new(roster(&[1, 2, 3], &[4]), Vec::new());
         let cases: Vec<(&str, &[&str], Result<&str, Declined>)> = vec![
             ("as it is", &["http://r2:2380"], Ok("r2:2380")),
             (
@@ -324,16 +375,9 @@ mod tests {
         ];
         for (case, given, want) in cases {
             let addresses = addresses(&urls(given)).expect("good URLs");
-            let got = update(NodeId(2), addresses, &roster).map(|change| change.relocate);
-            let want = want.map(|address| {
-                Some(Relocation {
-                    node: NodeId(2),
-                    peer_address: address.to_owned(),
-                })
-            });
+            let got = free_address(addresses, Some(NodeId(2)), &members);
+            let want = want.map(str::to_owned);
             assert_eq!(got, want, "{case}");
         }
-        assert_eq!(known(4, &roster), Ok(NodeId(4)));
-        assert_eq!(known(5, &roster), Err(Declined::MemberNotFound));
     }
 }

@@ -5,6 +5,7 @@
 //! unknown compare) mean what etcd takes them for. Left out on purpose: whatever depends on the state; that is a refusal of
 //! the machine.
 
+pub(crate) mod alarm;
 pub(crate) mod answer;
 pub(crate) mod auth;
 mod compare;
@@ -54,8 +55,8 @@ pub(crate) enum Declined {
     MemberNotLearner,
     /// A member has this peer URL.
     PeerUrlTaken,
-    /// No replica has joined from this peer URL.
-    MemberNotJoined,
+    /// The learner has not caught up.
+    LearnerNotReady,
     /// A member has one peer URL.
     SeveralPeerUrls,
     /// Only the leader does this.
@@ -68,8 +69,8 @@ pub(crate) enum Declined {
     NoSnapshot,
     /// Nothing was begun that could be taken back.
     NoDowngrade,
-    /// Clients raise no alarms.
-    AlarmsNotRaised,
+    /// An alarm type that etcd does not define.
+    UnknownAlarm,
     /// An action that there is not.
     UnknownMethod,
 }

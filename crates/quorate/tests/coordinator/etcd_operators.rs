@@ -170,16 +170,12 @@ async fn a_learner_is_added_and_promoted_on_a_followers_word() {
         peer_ur_ls: vec![format!("http://{}", cluster.listed[number].peer_address)],
         is_learner: true,
     };
-    let learner = until("it has joined", || async {
-        members
-            .clone()
-            .member_add(add.clone())
-            .await
-            .ok()?
-            .into_inner()
-            .member
+    until("it has joined", || async {
+        cluster.at(number).replica().identity()
     })
     .await;
+    let added = soon(members.clone().member_add(add)).await;
+    let learner = added.unwrap().into_inner().member.unwrap();
     assert_eq!((learner.name.as_str(), learner.is_learner), ("r3", true));
     let promote = MemberPromoteRequest { id: learner.id };
     let promoted = until("it has caught up", || async {
