@@ -9,7 +9,7 @@ mod roster;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use quorate_client::{Client, v1};
+use quorate_client::{Client, Error, v1};
 use tokio::time::{Instant, sleep};
 
 use crate::connect::Connection;
@@ -36,14 +36,20 @@ enum Command {
     /// List the members and their replication lag
     #[command(after_help = "Example: quorate member list --output json | jq -r 'select(.voter) | .name'")]
     List,
-    /// Wait until new replicas have joined as learners and caught up
+    /// Let new replicas join, and wait until they are learners and have caught up
     #[command(after_help = "\
 Start each new replica first, with an empty data directory and a --replicas list that includes
 itself and at least one member; it joins automatically. Then make it a voter:
-  quorate member promote NAME...")]
+  quorate member promote NAME...
+
+While authentication is on, a new replica waits until root runs this command. The approval lasts
+until the replica has joined, or until `quorate member remove` withdraws it.")]
     Add {
         #[command(flatten)]
         members: Names,
+        /// With authentication on, let the one named replica join only from this peer address
+        #[arg(long, value_name = "HOST:PORT", value_parser = NonEmptyStringValueParser::new())]
+        peer_address: Option<String>,
     },
     /// Promote one or more learners to voters in a single membership change
     #[command(after_help = "Example, from three voters to five: quorate member promote quorate-3 quorate-4")]
@@ -101,15 +107,21 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 /// What there is to do, and the members after it.
 async fn carry_out(client: &Client, command: Command, until: Instant) -> Result<Roster, Failure> {
     match command {
-        Command::List => look(client).await,
-        Command::Add { members } => caught_up(client, &members.names, until).await,
+        Command::List => look_with_unstarted(client).await,
+        Command::Add {
+            members,
+            peer_address,
+        } => {
+            approve(client, &members.names, peer_address).await?;
+            caught_up(client, &members.names, until).await
+        }
         Command::Promote { members, force } => {
             let roster = caught_up(client, &members.names, until).await?;
             let promote = roster.nodes(&members.names)?;
             change(client, promote, Vec::new(), force).await
         }
         Command::Remove { members, force } => {
-            let remove = look(client).await?.nodes(&members.names)?;
+            let remove = look_with_unstarted(client).await?.nodes(&members.names)?;
             change(client, Vec::new(), remove, force).await
         }
         Command::Replace { old, new } => {
@@ -119,6 +131,31 @@ async fn carry_out(client: &Client, command: Command, until: Instant) -> Result<
             change(client, vec![new], vec![old], true).await
         }
     }
+}
+
+/// Lets the named replicas join, unless they have already.
+async fn approve(client: &Client, names: &[String], peer_address: Option<String>) -> Result<(), Failure> {
+    if peer_address.is_some() && names.len() > 1 {
+        return Err(Failure::Usage(
+            "--peer-address is for one replica; add them one by one".to_owned(),
+        ));
+    }
+    let roster = look(client).await?;
+    for name in names
+        .iter()
+        .filter(|name| peer_address.is_some() || !roster.has(name))
+    {
+        let member = v1::AddPendingMemberRequest {
+            name: name.clone(),
+            peer_address: peer_address.clone().unwrap_or_default(),
+        };
+        match client.cluster().add_pending_member(member).await {
+            // A leader of release 0.1.0 lacks the call, and lets every replica join.
+            Ok(()) | Err(Error::Protocol { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }
 
 async fn change(
@@ -141,6 +178,16 @@ async fn look(client: &Client) -> Result<Roster, Failure> {
     let leader = client.ready().await?;
     let status = client.cluster().status(leader.node).await?;
     Ok(Roster::of(leader.node.0, &status))
+}
+
+/// The same with unstarted members, if the caller may see them and the leader's release has them.
+async fn look_with_unstarted(client: &Client) -> Result<Roster, Failure> {
+    let unstarted = match client.cluster().pending_members().await {
+        Ok(unstarted) => unstarted,
+        Err(Error::Denied { .. } | Error::Protocol { .. }) => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    Ok(look(client).await?.with_unstarted(unstarted))
 }
 
 /// Waits until all of `names` are members and have caught up.

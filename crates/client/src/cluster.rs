@@ -119,6 +119,40 @@ impl Cluster {
         Ok(response.into_inner().members)
     }
 
+    /// Lets a replica join while authentication is on; it does nothing otherwise. Needs the root role. To
+    /// withdraw it, remove its node id with [`Self::change_members`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn add_pending_member(&self, member: v1::AddPendingMemberRequest) -> Result<(), Error> {
+        let options = CallOptions::new(
+            "/quorate.v1.PendingMembers/Add",
+            Target::Leader,
+            Effect::None,
+            self.handle.call_timeout(),
+        );
+        let _: Response<v1::AddPendingMemberResponse> =
+            self.handle.core().caller.call(options, &member).await?;
+        Ok(())
+    }
+
+    /// Returns the members that were added and have not joined yet. Needs the root role.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn pending_members(&self) -> Result<Vec<v1::PendingMember>, Error> {
+        let options = CallOptions::new(
+            "/quorate.v1.PendingMembers/List",
+            Target::Leader,
+            Effect::None,
+            self.handle.call_timeout(),
+        );
+        let request = v1::ListPendingMembersRequest {};
+        let response: Response<v1::ListPendingMembersResponse> =
+            self.handle.core().caller.call(options, &request).await?;
+        Ok(response.into_inner().members)
+    }
+
     /// Waits until another leads than `before`, or, if `anybody` will do, until somebody leads.
     async fn leader_since(
         &self,

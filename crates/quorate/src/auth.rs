@@ -9,6 +9,7 @@ use quorate_replica::machine::KvAuthRule;
 use quorate_server::{Authorizer, Rejection};
 use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
+use tonic::service::Routes;
 
 /// Nothing announces `auth enable`, so it is polled for.
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -21,6 +22,10 @@ pub(crate) struct EtcdUsers {
 impl Authorizer for EtcdUsers {
     fn is_login_required(&self) -> bool {
         self.is_login_required
+    }
+
+    fn with_certificate_users(&self, routes: Routes) -> Routes {
+        self.tokens.with_certificate_users(routes)
     }
 
     fn require_login<'a>(

@@ -42,6 +42,7 @@ pub struct Builder {
     compaction: Option<AutoCompaction>,
     etcd: quorate_etcd::Settings,
     is_login_required: bool,
+    client_cert_user: bool,
     token_ttl: Duration,
     kv_quota_bytes: Option<u64>,
     version: String,
@@ -72,6 +73,7 @@ impl Builder {
             compaction: None,
             etcd: quorate_etcd::Settings::default(),
             is_login_required: false,
+            client_cert_user: false,
             token_ttl: TOKEN_TTL,
             kv_quota_bytes: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -202,6 +204,14 @@ impl Builder {
     /// every replica.
     pub fn require_login(mut self, required: bool) -> Self {
         self.is_login_required = required;
+        self
+    }
+
+    /// If true, a request without a token acts as the etcd user that the common name of its client certificate
+    /// names. Only a certificate that the client CA verified counts, so this has no effect without one. The
+    /// default is false.
+    pub fn client_cert_user(mut self, enabled: bool) -> Self {
+        self.client_cert_user = enabled;
         self
     }
 
@@ -344,7 +354,8 @@ impl Builder {
         let _ = members.send(replica.members());
         let listeners = quorate_server::Listeners { clients, http };
         let scheme = tls.scheme();
-        let tokens = TokenChecker::new(replica.clone(), self.clock, self.token_ttl);
+        let tokens = TokenChecker::new(replica.clone(), self.clock, self.token_ttl)
+            .client_cert_user(self.client_cert_user);
         let users = Arc::new(EtcdUsers {
             tokens: tokens.clone(),
             is_login_required: self.is_login_required,

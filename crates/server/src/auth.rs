@@ -4,11 +4,15 @@ use quorate_host::BoxFuture;
 use quorate_replica::Unavailable;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
+use tonic::service::Routes;
 
 /// Checks the token in a request's metadata. Everything is permitted while authentication is off.
 pub trait Authorizer: Send + Sync + 'static {
     /// Whether the catalog, the workers and the rest of `quorate.v1` need a login. Read once, at startup.
     fn is_login_required(&self) -> bool;
+
+    /// Wraps the routes of all services, so that a client certificate can stand for a token. Called once, at startup.
+    fn with_certificate_users(&self, routes: Routes) -> Routes;
 
     /// Checks that the caller is logged in as any user.
     fn require_login<'a>(

@@ -235,6 +235,7 @@ struct Connections {
 impl Connections {
     async fn serve(self, stream: Stream) {
         let served = ServedConnection::new(stream.remote());
+        let certificate_name = stream.certificate_name();
         let detected = tokio::select! {
             detected = preface::detect(stream) => detected,
             () = self.draining.cancelled() => None,
@@ -247,6 +248,7 @@ impl Connections {
             routes: self.routes.clone(),
             pages: self.pages.clone(),
             connection: served.connection(),
+            certificate_name,
             open: open.clone(),
             streams_max: self.streams_max as usize,
         };

@@ -13,7 +13,7 @@ use futures_util::future::Map;
 use http::header::CONTENT_TYPE;
 use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
-use quorate_host::{BoxFuture, Connection};
+use quorate_host::{BoxFuture, CertificateName, Connection};
 use quorate_replica::Unavailable;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -46,6 +46,7 @@ pub(crate) struct Calls {
     /// Everything that is not gRPC.
     pub(crate) pages: Router,
     pub(crate) connection: Connection,
+    pub(crate) certificate_name: Option<CertificateName>,
     /// The same as [`Executor::open`].
     pub(crate) open: TaskTracker,
     pub(crate) streams_max: usize,
@@ -72,6 +73,9 @@ impl Calls {
             }));
         }
         request.extensions_mut().insert(self.connection.clone());
+        if let Some(name) = &self.certificate_name {
+            request.extensions_mut().insert(name.clone());
+        }
         if is_grpc {
             return self.routes.call(request);
         }

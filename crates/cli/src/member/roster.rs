@@ -15,7 +15,7 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 pub(super) struct Roster(Vec<Member>);
 
 /// A member, as JSON.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Member {
     name: String,
     node_id: u64,
@@ -28,6 +28,8 @@ pub(super) struct Member {
     client_address: String,
     peer_address: String,
     liveness_address: String,
+    /// False for a member that was added and has not joined yet.
+    started: bool,
 }
 
 impl Listed for Member {
@@ -43,6 +45,7 @@ impl Listed for Member {
     fn cells(&self) -> Vec<String> {
         let role = match (self.leader, self.voter) {
             (true, _) => "leader",
+            _ if !self.started => "unstarted",
             (false, true) => "voter",
             (false, false) => "learner",
         };
@@ -82,9 +85,26 @@ impl Roster {
                 client_address: member.client_address.clone(),
                 peer_address: member.peer_address.clone(),
                 liveness_address: member.liveness_address.clone(),
+                started: true,
             }
         };
         Self(members.iter().map(member).collect())
+    }
+
+    /// Appends the pending members, except those that have joined since they were listed.
+    pub(super) fn with_unstarted(mut self, mut pending: Vec<v1::PendingMember>) -> Self {
+        pending.retain(|pending| self.0.iter().all(|member| member.node_id != pending.node_id));
+        self.0.extend(pending.into_iter().map(|pending| Member {
+            name: pending.name,
+            node_id: pending.node_id,
+            peer_address: pending.peer_address,
+            ..Member::default()
+        }));
+        self
+    }
+
+    pub(super) fn has(&self, name_or_id: &str) -> bool {
+        !self.find(name_or_id).is_empty()
     }
 
     pub(super) fn members(&self) -> &[Member] {

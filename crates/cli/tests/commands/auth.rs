@@ -73,3 +73,50 @@ async fn the_status_and_the_log_warn_of_what_authentication_leaves_open() {
     };
     timeout(PATIENCE, logged).await.expect("both warnings are logged");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_replica_waits_until_root_runs_the_command_that_it_logs() {
+    let mut house = House::of(1).await;
+    enable_auth(&house).await;
+    let log = house.cluster.add().unwrap().log_path();
+    let logged = async {
+        loop {
+            let text = std::fs::read_to_string(&log).unwrap();
+            if let Some((_, rest)) = text.split_once("run `quorate ")
+                && let Some((command, _)) = rest.split_once('`')
+            {
+                return command.replace("--user root", "--user root:se:cret");
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let command = timeout(PATIENCE, logged).await.expect("the command is logged");
+    assert!(house.refused(&["member", "add", "b"]).contains("needs a login"));
+    assert!(!house.works(&["member", "list"]).contains("learner"));
+    let added = house.say(&command.split(' ').collect::<Vec<_>>());
+    assert!(
+        added.code == Some(0) && added.out.contains("learner"),
+        "{added:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn root_lists_and_withdraws_a_member_that_has_not_started() {
+    let house = House::of(1).await;
+    enable_auth(&house).await;
+    let client = quorate_client::Client::builder(house.cluster.seeds())
+        .credentials(quorate_client::Credentials::new("root", "se:cret"))
+        .deadline(PATIENCE)
+        .connect()
+        .unwrap();
+    let member = quorate_client::v1::AddPendingMemberRequest {
+        name: "b".to_owned(),
+        peer_address: String::new(),
+    };
+    client.cluster().add_pending_member(member).await.unwrap();
+    let as_root = |arguments: &[&str]| house.works(&[arguments, &["--user", "root:se:cret"]].concat());
+    assert!(as_root(&["member", "list"]).contains("unstarted"));
+    assert!(!house.works(&["member", "list"]).contains("unstarted"));
+    as_root(&["member", "remove", "b"]);
+    assert_eq!(client.cluster().pending_members().await.unwrap(), []);
+}

@@ -79,6 +79,7 @@ const TABLE: &[(Access, &str, &str)] = &[
     (Access::Etcd, "v3lockpb.Lock", "Lock Unlock"),
     (Access::Root, "quorate.v1.Cluster", "TransferLeadership"),
     (Access::Root, "quorate.v1.Members", "Change"),
+    (Access::Root, "quorate.v1.PendingMembers", "Add List"),
     (Access::Root, "quorate.v1.Snapshots", "Save"),
     (Access::Coordinator, "quorate.v1.Clients", "Register"),
     (

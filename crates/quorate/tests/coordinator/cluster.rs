@@ -88,7 +88,11 @@ impl Cluster {
         Self::launch(size, None, configure).await
     }
 
-    async fn launch(size: usize, tls: Option<TlsFiles>, configure: fn(usize, Builder) -> Builder) -> Self {
+    pub(crate) async fn launch(
+        size: usize,
+        tls: Option<TlsFiles>,
+        configure: fn(usize, Builder) -> Builder,
+    ) -> Self {
         let network = Arc::new(Reserved::default());
         let mut listed = Vec::new();
         for number in 0..size {
@@ -132,12 +136,23 @@ impl Cluster {
 
     /// Starts one more, which joins as a learner; gives its number.
     pub(crate) async fn join(&mut self) -> usize {
+        let number = self.list_one_more().await;
+        self.start_joining(number).await;
+        number
+    }
+
+    /// Reserves the name and the addresses of one more replica, and returns its number.
+    pub(crate) async fn list_one_more(&mut self) -> usize {
         let number = self.listed.len();
         self.listed.push(self.network.listed(&format!("r{number}")).await);
         self.disks.push(MemoryDisk::default());
-        let coordinator = self.builder(number).joins(true).start().await.unwrap();
-        self.running.push(Some(coordinator));
+        self.running.push(None);
         number
+    }
+
+    pub(crate) async fn start_joining(&mut self, number: usize) {
+        let coordinator = self.builder(number).joins(true).start().await.unwrap();
+        self.running[number] = Some(coordinator);
     }
 
     pub(crate) async fn start_one(&mut self, number: usize) {

@@ -12,16 +12,21 @@ use quorate_api::etcdserverpb::{
 use quorate_api::v1;
 use quorate_client::{Client, Credentials, Error, OnCompaction, Worker};
 use tokio::time::{Instant, sleep};
+use tonic::transport::Channel;
 use tonic::{Code, Request};
 
 use crate::cluster::{Cluster, LONG, database, soon, until};
 
-const PASSWORD: &str = "secret";
+pub(crate) const PASSWORD: &str = "secret";
 
 /// Adds the users `root` and `worker`, which has no role, and enables authentication.
 pub(crate) async fn enable_auth(cluster: &Cluster) {
     cluster.settled().await;
-    let mut auth = AuthClient::new(cluster.channel(0));
+    enable_auth_at(cluster.channel(0)).await;
+}
+
+pub(crate) async fn enable_auth_at(channel: Channel) {
+    let mut auth = AuthClient::new(channel);
     for name in ["root", "worker"] {
         let add = AuthUserAddRequest {
             name: name.to_owned(),
@@ -39,7 +44,7 @@ pub(crate) async fn enable_auth(cluster: &Cluster) {
 }
 
 /// Logs in at one replica, and returns the token.
-async fn log_in(cluster: &Cluster, number: usize, name: &str) -> String {
+pub(crate) async fn log_in(cluster: &Cluster, number: usize, name: &str) -> String {
     let request = AuthenticateRequest {
         name: name.to_owned(),
         password: PASSWORD.to_owned(),
@@ -48,13 +53,13 @@ async fn log_in(cluster: &Cluster, number: usize, name: &str) -> String {
     response.unwrap().into_inner().token
 }
 
-fn with_token<T>(token: &str, message: T) -> Request<T> {
+pub(crate) fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("token", token.parse().unwrap());
     request
 }
 
-fn client_as(cluster: &Cluster, name: &str, password: &str) -> Client {
+pub(crate) fn client_as(cluster: &Cluster, name: &str, password: &str) -> Client {
     let seeds = cluster.listed.iter().map(|listed| listed.client_address.clone());
     let builder = Client::builder(seeds).deadline(LONG);
     builder
@@ -63,7 +68,7 @@ fn client_as(cluster: &Cluster, name: &str, password: &str) -> Client {
         .unwrap()
 }
 
-fn assert_denied<T>(result: Result<T, Error>, want: &str) {
+pub(crate) fn assert_denied<T>(result: Result<T, Error>, want: &str) {
     match result.map(drop) {
         Err(Error::Denied { message }) => assert!(message.contains(want), "{message}"),
         other => panic!("not denied with {want:?}: {other:?}"),

@@ -4,6 +4,7 @@
 mod access;
 mod bad_input;
 mod catalog;
+mod client_cert;
 mod cluster;
 mod etcd;
 mod etcd_auth;
@@ -13,6 +14,7 @@ mod gateway;
 mod health;
 mod hostile;
 mod http;
+mod joining;
 mod lifecycle;
 mod login;
 mod once;

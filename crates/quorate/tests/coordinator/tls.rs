@@ -18,20 +18,20 @@ use tonic::{Code, Status};
 use crate::cluster::{Cluster, Reserved, database, soon, until};
 
 /// A CA and where its files are.
-struct House {
+pub(crate) struct House {
     authority: Authority,
     directory: TempDir,
 }
 
 impl House {
-    fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         Self {
             authority: Authority::new(name),
             directory: tempfile::tempdir().unwrap(),
         }
     }
 
-    fn paths(&self, name: &str) -> Paths {
+    pub(crate) fn paths(&self, name: &str) -> Paths {
         let wanted = Wanted {
             name,
             ..Wanted::LOOPBACK
@@ -39,7 +39,7 @@ impl House {
         self.authority.write(&self.directory.path().join(name), &wanted)
     }
 
-    fn replica(&self, client_ca: Option<&Paths>) -> TlsFiles {
+    pub(crate) fn replica(&self, client_ca: Option<&Paths>) -> TlsFiles {
         let Paths { cert, key, ca } = self.paths("replica");
         let client_ca = client_ca.map(|paths| paths.ca.clone());
         TlsFiles {
@@ -50,7 +50,7 @@ impl House {
         }
     }
 
-    fn client(&self, own: Option<&Paths>) -> quorate_client::TlsFiles {
+    pub(crate) fn client(&self, own: Option<&Paths>) -> quorate_client::TlsFiles {
         quorate_client::TlsFiles {
             ca: self.paths("client").ca,
             identity: own.map(|own| (own.cert.clone(), own.key.clone())),

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use quorate_api::v1;
 use quorate_replica::MemberChange;
-use quorate_types::NodeId;
+use quorate_replica::machine::{NewMember, PendingMember};
+use quorate_types::{MemberName, NodeId, check_address};
 
 use super::Malformed;
 
@@ -34,6 +35,29 @@ pub(crate) fn change(request: v1::ChangeMembersRequest) -> Result<MemberChange, 
     Ok(change)
 }
 
+/// Validates a request to let a replica join as a learner.
+pub(crate) fn new_member(request: v1::AddPendingMemberRequest) -> Result<NewMember, Malformed> {
+    let v1::AddPendingMemberRequest { name, peer_address } = request;
+    MemberName::new(name.as_str()).map_err(|error| Malformed::new("name", format!("is invalid: {error}")))?;
+    if !peer_address.is_empty() {
+        check_address(&peer_address)
+            .map_err(|error| Malformed::new("peer_address", format!("is invalid: {error}")))?;
+    }
+    Ok(NewMember {
+        name,
+        peer_address,
+        promote: false,
+    })
+}
+
+pub(crate) fn pending(pending: PendingMember) -> v1::PendingMember {
+    v1::PendingMember {
+        node_id: pending.node.0,
+        name: pending.new.name,
+        peer_address: pending.new.peer_address,
+    }
+}
+
 fn nodes(field: &str, nodes: &[u64]) -> Result<BTreeSet<NodeId>, Malformed> {
     if nodes.len() > NODES_MAX {
         return Err(Malformed::new(
@@ -53,6 +77,27 @@ fn nodes(field: &str, nodes: &[u64]) -> Result<BTreeSet<NodeId>, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_member_needs_a_valid_name_and_address() {
+        let long = "x".repeat(100_000);
+        let cases = [
+            ("d", "", None),
+            ("d", "d:2380", None),
+            ("", "d:2380", Some("name")),
+            (&long, "", Some("name")),
+            ("d", "http://d:2380/", Some("peer_address")),
+            ("d", &long, Some("peer_address")),
+        ];
+        for (name, peer_address, want) in cases {
+            let request = v1::AddPendingMemberRequest {
+                name: name.to_owned(),
+                peer_address: peer_address.to_owned(),
+            };
+            let field = new_member(request).err().map(|malformed| malformed.field);
+            assert_eq!(field.as_deref(), want);
+        }
+    }
 
     #[test]
     fn what_is_a_change() {

@@ -20,7 +20,7 @@ use super::{Answer, Messages};
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The services that can be asked for; an empty name stands for all.
-const SERVICES: [&str; 24] = [
+const SERVICES: [&str; 25] = [
     "",
     "etcdserverpb.Auth",
     "etcdserverpb.Cluster",
@@ -34,6 +34,7 @@ const SERVICES: [&str; 24] = [
     "quorate.v1.Ids",
     "quorate.v1.Index",
     "quorate.v1.Members",
+    "quorate.v1.PendingMembers",
     "quorate.v1.Query",
     "quorate.v1.Root",
     "quorate.v1.Sessions",

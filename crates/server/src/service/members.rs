@@ -1,9 +1,12 @@
-//! `Members`: changing who is a member.
+//! `Members` and `PendingMembers`: membership changes.
 
 use quorate_api::v1;
+use quorate_replica::machine::Command;
+use quorate_types::Member;
 use tonic::{Request, Response, Status};
 
 use super::Answer;
+use crate::convert::write::Proposal;
 use crate::convert::{cluster, member};
 use crate::leader::Led;
 use crate::{deadline, status};
@@ -25,7 +28,55 @@ impl v1::members_server::Members for Members {
     }
 }
 
+#[tonic::async_trait]
+impl v1::pending_members_server::PendingMembers for Members {
+    async fn add(
+        &self,
+        request: Request<v1::AddPendingMemberRequest>,
+    ) -> Answer<v1::AddPendingMemberResponse> {
+        let deadline = deadline::of(request.metadata());
+        self.0.require_root(request.metadata(), deadline).await?;
+        let new = member::new_member(request.into_inner()).map_err(status::malformed)?;
+        let image = self.0.image(deadline).await?;
+        let is_member = self.started().iter().any(|member| new.matches(member));
+        if image.kv_auth().is_on() && !is_member {
+            let command = Command::AddPendingMember(new);
+            image
+                .supports(&command)
+                .map_err(|refusal| status::refused(&refusal))?;
+            drop(image);
+            self.0
+                .decide(
+                    &Proposal {
+                        command,
+                        request: None,
+                    },
+                    deadline,
+                )
+                .await?;
+        }
+        Ok(Response::new(v1::AddPendingMemberResponse {}))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListPendingMembersRequest>,
+    ) -> Answer<v1::ListPendingMembersResponse> {
+        let deadline = deadline::of(request.metadata());
+        self.0.require_root(request.metadata(), deadline).await?;
+        let mut pending = self.0.image(deadline).await?.pending_members();
+        let started = self.started();
+        pending.retain(|pending| !started.iter().any(|member| pending.started_as(member)));
+        let members = pending.into_iter().map(member::pending).collect();
+        Ok(Response::new(v1::ListPendingMembersResponse { members }))
+    }
+}
+
 impl Members {
+    fn started(&self) -> Vec<Member> {
+        self.0.replica().members().borrow().clone()
+    }
+
     fn refused(&self, error: &quorate_replica::MemberError) -> Status {
         status::member(error, &self.0.leadership())
     }

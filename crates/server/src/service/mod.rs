@@ -80,6 +80,9 @@ impl Services {
             .add_service(with_limit!(members_server::MembersServer(members::Members(
                 led.clone()
             ))))
+            .add_service(with_limit!(pending_members_server::PendingMembersServer(
+                members::Members(led.clone())
+            )))
             .add_service(with_limit!(sessions_server::SessionsServer(sessions)))
             .add_service(with_limit!(snapshots_server::SnapshotsServer(
                 snapshots::Snapshots::new(led.clone(), ending.clone())
@@ -108,6 +111,7 @@ impl Services {
         let ours = unary::routes(routes.routes().into_axum_router(), led);
         let ours = ours.layer(MapResponseLayer::new(status::explained::<Body>));
         let ours = login::protect(ours, led.authorizer());
-        Routes::from(ours.merge(beside.into_axum_router().reset_fallback())).prepare()
+        let all = Routes::from(ours.merge(beside.into_axum_router().reset_fallback()));
+        led.authorizer().with_certificate_users(all).prepare()
     }
 }

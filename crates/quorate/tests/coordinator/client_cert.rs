@@ -1,0 +1,165 @@
+//! The common name of a client certificate as its user, on the etcd API, its JSON gateway and the coordinator API.
+
+use std::sync::Arc;
+
+use quorate::{Builder, Tcp};
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::lease_client::LeaseClient;
+use quorate_api::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use quorate_api::v3lockpb::LockRequest;
+use quorate_api::v3lockpb::lock_client::LockClient;
+use quorate_client::{Client, Credentials, TlsFiles};
+use quorate_host::Network;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tonic::transport::Channel;
+use tonic::{Code, Request};
+
+use crate::cluster::{Cluster, LONG, database, soon};
+use crate::login::{PASSWORD, assert_denied, enable_auth_at, with_token};
+use crate::tls::House;
+
+/// One replica with TLS and the users `root` and `worker`.
+struct Secured {
+    cluster: Cluster,
+    replicas: House,
+    clients: House,
+}
+
+impl Secured {
+    async fn start(has_client_ca: bool, configure: fn(usize, Builder) -> Builder) -> Self {
+        let (replicas, clients) = (House::new("replicas"), House::new("clients"));
+        let client_ca = has_client_ca.then(|| clients.paths("any"));
+        let cluster = Cluster::launch(1, Some(replicas.replica(client_ca.as_ref())), configure).await;
+        cluster.settled().await;
+        let secured = Self {
+            cluster,
+            replicas,
+            clients,
+        };
+        assert_eq!(
+            secured.put("unknown", Request::new).await,
+            None,
+            "authentication is still off"
+        );
+        enable_auth_at(secured.channel("unknown")).await;
+        secured
+    }
+
+    fn address(&self) -> &str {
+        &self.cluster.listed[0].client_address
+    }
+
+    fn files(&self, name: &str) -> TlsFiles {
+        self.replicas.client(Some(&self.clients.paths(name)))
+    }
+
+    fn network(&self, name: &str) -> Arc<dyn Network> {
+        quorate_tls::ClientTls::load(&self.files(name))
+            .unwrap()
+            .network(Arc::new(Tcp))
+    }
+
+    fn channel(&self, name: &str) -> Channel {
+        let endpoint = quorate_host::channel_endpoint(self.address(), LONG).unwrap();
+        quorate_host::connect_lazy(&endpoint, self.network(name))
+    }
+
+    fn client(&self, name: &str) -> quorate_client::Builder {
+        Client::builder([self.address().to_owned()])
+            .tls(self.files(name))
+            .deadline(LONG)
+    }
+
+    /// The error code of a put with the certificate `name`.
+    async fn put(&self, name: &str, request: impl FnOnce(PutRequest) -> Request<PutRequest>) -> Option<Code> {
+        let put = request(PutRequest {
+            key: "k".into(),
+            ..PutRequest::default()
+        });
+        let result = soon(KvClient::new(self.channel(name)).put(put)).await;
+        result.err().map(|status| status.code())
+    }
+
+    /// The HTTP status of a range through the JSON gateway.
+    async fn range_over_http(&self, name: &str) -> String {
+        let mut stream = self.network(name).dial(self.address()).await.unwrap();
+        let request = "POST /v3/kv/range HTTP/1.1\r\nhost: a\r\ncontent-length: 14\r\n\r\n{\"key\":\"aw==\"}";
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut start = [0; "HTTP/1.1 200".len()];
+        soon(stream.read_exact(&mut start)).await.unwrap();
+        String::from_utf8_lossy(&start[9..]).into_owned()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_common_name_is_the_user_on_every_api() {
+    let secured = Secured::start(true, |_, builder| {
+        builder.client_cert_user(true).require_login(true)
+    })
+    .await;
+    assert_eq!(secured.put("root", Request::new).await, None);
+    assert_eq!(secured.range_over_http("root").await, "200");
+    for name in ["worker", "unknown"] {
+        assert_eq!(
+            secured.put(name, Request::new).await,
+            Some(Code::PermissionDenied),
+            "{name}"
+        );
+        assert_eq!(secured.range_over_http(name).await, "403", "{name}");
+    }
+    let with_bad_token = secured.put("root", |put| with_token("bad", put)).await;
+    assert_eq!(
+        with_bad_token,
+        Some(Code::Unauthenticated),
+        "a token takes precedence"
+    );
+
+    let grant = LeaseGrantRequest { id: 7, ttl: 600 };
+    soon(LeaseClient::new(secured.channel("root")).lease_grant(grant))
+        .await
+        .unwrap();
+    let lock = LockRequest {
+        name: "l".into(),
+        lease: 7,
+    };
+    soon(LockClient::new(secured.channel("root")).lock(lock))
+        .await
+        .unwrap();
+
+    let [root, worker, unknown] =
+        ["root", "worker", "unknown"].map(|name| secured.client(name).connect().unwrap());
+    root.cluster().pending_members().await.unwrap();
+    assert_denied(worker.cluster().pending_members().await, "needs a login");
+    worker.root().create_database(database("books")).await.unwrap();
+    assert_denied(
+        unknown.root().create_database(database("films")).await,
+        "needs a login",
+    );
+    let with_password = secured
+        .client("worker")
+        .credentials(Credentials::new("root", PASSWORD));
+    with_password
+        .connect()
+        .unwrap()
+        .cluster()
+        .pending_members()
+        .await
+        .unwrap();
+    secured.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_is_no_user_without_the_setting_or_without_a_client_ca() {
+    let by_default = Secured::start(true, |_, builder| builder).await;
+    let unverified = Secured::start(false, |_, builder| builder.client_cert_user(true)).await;
+    for secured in [by_default, unverified] {
+        assert_eq!(
+            secured.put("root", Request::new).await,
+            Some(Code::InvalidArgument)
+        );
+        let client = secured.client("root").connect().unwrap();
+        assert_denied(client.cluster().pending_members().await, "needs a login");
+        secured.cluster.stop().await;
+    }
+}

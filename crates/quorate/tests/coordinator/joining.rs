@@ -1,0 +1,135 @@
+//! Who may join: members that are added before they start, and root's approval while authentication is on.
+
+use quorate::MemoryDisk;
+use quorate_api::etcdserverpb::cluster_client::ClusterClient;
+use quorate_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest};
+use quorate_api::v1;
+
+use crate::cluster::{Cluster, soon, until};
+use crate::login::{PASSWORD, assert_denied, client_as, enable_auth, log_in, with_token};
+
+async fn add(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {
+    let request = MemberAddRequest {
+        peer_ur_ls: vec![format!("http://{}", cluster.listed[number].peer_address)],
+        is_learner,
+    };
+    let mut client = ClusterClient::new(cluster.channel(0));
+    let added = soon(client.member_add(with_token(token, request))).await;
+    added.unwrap().into_inner().member.unwrap()
+}
+
+async fn listed(cluster: &Cluster, id: u64) -> Option<Member> {
+    let mut client = ClusterClient::new(cluster.channel(1));
+    let list = soon(client.member_list(MemberListRequest { linearizable: true })).await;
+    list.unwrap()
+        .into_inner()
+        .members
+        .into_iter()
+        .find(|member| member.id == id)
+}
+
+async fn assert_rejected(cluster: &Cluster, number: usize) {
+    let replica = cluster.at(number).replica();
+    let listed = &cluster.listed[number];
+    let command = format!(
+        "quorate member add {} --peer-address {}",
+        listed.name, listed.peer_address
+    );
+    until("it is told what root must run", || async {
+        assert_eq!(replica.identity(), None);
+        replica.waiting().borrow().contains(&command).then_some(())
+    })
+    .await;
+}
+
+async fn joined(cluster: &Cluster, number: usize) -> u64 {
+    soon(cluster.at(number).ready()).await.unwrap();
+    cluster.node(number)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_added_first_starts_under_its_id_and_in_its_role() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.settled().await;
+    let (learner, voter) = (cluster.list_one_more().await, cluster.list_one_more().await);
+    let added = [
+        add(&cluster, "", learner, true).await,
+        add(&cluster, "", voter, false).await,
+    ];
+    cluster.transfer().await;
+    for (number, unstarted) in [learner, voter].into_iter().zip(&added) {
+        assert!(unstarted.name.is_empty() && unstarted.client_ur_ls.is_empty());
+        assert_eq!(listed(&cluster, unstarted.id).await.as_ref(), Some(unstarted));
+        cluster.start_joining(number).await;
+        assert_eq!(joined(&cluster, number).await, unstarted.id);
+    }
+    until("the voter is promoted", || async {
+        listed(&cluster, added[1].id)
+            .await
+            .filter(|member| !member.is_learner)
+    })
+    .await;
+    let member = listed(&cluster, added[0].id).await.unwrap();
+    assert_eq!((member.name.as_str(), member.is_learner), ("r3", true));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_authentication_a_new_replica_waits_for_root() {
+    let mut cluster = Cluster::start(1).await;
+    enable_auth(&cluster).await;
+    let token = log_in(&cluster, 0, "root").await;
+
+    let first = cluster.list_one_more().await;
+    let id = add(&cluster, &token, first, true).await.id;
+    let removal = with_token(&token, MemberRemoveRequest { id });
+    soon(ClusterClient::new(cluster.channel(0)).member_remove(removal))
+        .await
+        .unwrap();
+    cluster.start_joining(first).await;
+    assert_rejected(&cluster, first).await;
+    let again = add(&cluster, &token, first, true).await.id;
+    assert_eq!(joined(&cluster, first).await, again);
+    assert_ne!(again, id);
+
+    let second = cluster.join().await;
+    let request = v1::AddPendingMemberRequest {
+        name: "r2".to_owned(),
+        peer_address: String::new(),
+    };
+    let (worker, root) = (
+        client_as(&cluster, "worker", PASSWORD),
+        client_as(&cluster, "root", PASSWORD),
+    );
+    assert_denied(
+        worker.cluster().add_pending_member(request.clone()).await,
+        "needs the root role",
+    );
+    assert_rejected(&cluster, second).await;
+    root.cluster().add_pending_member(request).await.unwrap();
+    joined(&cluster, second).await;
+    assert_eq!(root.cluster().pending_members().await.unwrap(), []);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_authentication_a_wiped_replica_rejoins_only_at_its_old_address() {
+    let mut cluster = Cluster::start(3).await;
+    enable_auth(&cluster).await;
+    let old = cluster.listed[2].clone();
+    cluster.stop_one(2).await;
+
+    let elsewhere = cluster.list_one_more().await;
+    cluster.listed.swap(2, elsewhere);
+    cluster.listed.truncate(3);
+    cluster.listed[2].name = old.name.clone();
+    cluster.disks[2] = MemoryDisk::default();
+    cluster.start_joining(2).await;
+    assert_rejected(&cluster, 2).await;
+    cluster.stop_one(2).await;
+
+    cluster.listed[2] = old;
+    cluster.start_joining(2).await;
+    assert!(joined(&cluster, 2).await > 3);
+    cluster.stop().await;
+}
