@@ -5,6 +5,7 @@
 //! `kill` strikes the leader under 1,000 puts per second of the crate `etcd-client`. Left out on purpose: verdicts, because
 //! a figure of a shared machine says too little to fail a build; and correctness, which other tests judge.
 
+mod bulk;
 mod cpu;
 mod figures;
 mod kill;

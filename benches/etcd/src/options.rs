@@ -1,11 +1,11 @@
 //! The command line.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use quorate_bench::BenchError;
 
-use crate::plan::{Op, Which};
+use crate::plan::{Cell, LIST, ORDINARY, Op, Which, cells};
 
 /// Rounds that anybody waits for.
 const ROUNDS_MAX: u32 = 10_000;
@@ -22,13 +22,19 @@ pub(crate) struct Options {
     /// Path of a quorate binary; without it, only etcd is measured.
     #[arg(long, value_name = "PATH")]
     pub(crate) quorate: Option<PathBuf>,
-    /// Operations to measure: put, txn, get, get-serializable, keepalive, watch, kill.
+    /// Operations to measure: put, txn, get, get-serializable, read-txn, txn-32, put-64k, list, keepalive, watch, kill.
     #[arg(
         long,
         value_delimiter = ',',
         default_value = "put,txn,get,get-serializable,keepalive,watch"
     )]
     pub(crate) ops: Vec<Op>,
+    /// Instead of --ops, measure ordinary workloads with a general-purpose gRPC client: all of them, or rows such as put:1,get:4.
+    #[arg(long, value_name = "OP:CLIENTS", value_delimiter = ',', num_args = 0.., conflicts_with_all = ["ops", "clients"])]
+    pub(crate) ordinary: Option<Vec<Cell>>,
+    /// Instead of --ops, measure full lists, a prefix delete and a compaction of these numbers of keys, beside a small writer.
+    #[arg(long, value_name = "KEYS", value_delimiter = ',', conflicts_with_all = ["ops", "clients", "ordinary"])]
+    pub(crate) bulk: Vec<usize>,
     /// Numbers of closed-loop clients; each client has one request in flight.
     #[arg(long, value_delimiter = ',', default_value = "1,64,1000")]
     pub(crate) clients: Vec<usize>,
@@ -70,7 +76,15 @@ impl Options {
         if !(0.1..=3_600.0).contains(&self.seconds) {
             return refuse(format!("--seconds is {}; use 0.1 to 3600", self.seconds));
         }
-        for (flag, counts) in [("--clients", &self.clients), ("--watchers", &self.watchers)] {
+        if self.bulk.contains(&0) {
+            return refuse("--bulk has 0; give a number of keys".to_owned());
+        }
+        let rows = self.ordinary.iter().flatten();
+        if rows.clone().any(|cell| cell.op == Op::Kill) {
+            return refuse("--ordinary has kill; use --ops for it".to_owned());
+        }
+        let ordinary: Vec<usize> = rows.map(|cell| cell.clients).collect();
+        for (flag, counts) in [("--clients", &self.clients), ("--watchers", &self.watchers), ("--ordinary", &ordinary)] {
             if let Some(count) = counts.iter().find(|count| !(1..=CLIENTS_MAX).contains(*count)) {
                 return refuse(format!("{flag} has {count}; use 1 to {CLIENTS_MAX}"));
             }
@@ -79,6 +93,24 @@ impl Options {
             return refuse("kill needs a build with --features etcd-client".to_owned());
         }
         Ok(())
+    }
+
+    /// The rows of the table.
+    pub(crate) fn cells(&self) -> Vec<Cell> {
+        match &self.ordinary {
+            None => cells(&self.ops, &self.clients, &self.watchers),
+            Some(rows) if rows.is_empty() => ORDINARY.into_iter().chain([LIST]).collect(),
+            Some(rows) => rows.clone(),
+        }
+    }
+
+    /// The binary of a system.
+    pub(crate) fn program(&self, which: Which) -> Result<&Path, BenchError> {
+        let program = match which {
+            Which::Etcd => self.etcd.as_deref(),
+            Which::Quorate => self.quorate.as_deref(),
+        };
+        program.ok_or_else(|| BenchError::Broken("a system without a program".to_owned()))
     }
 
     /// Which systems there are, in the order of the tables.
@@ -104,6 +136,9 @@ mod tests {
         let this = std::env::current_exe().expect("a path").display().to_string();
         let cases: &[(&str, &[&str], Option<&str>)] = &[
             ("good", &["--quorate", &this], None),
+            ("ordinary", &["--ordinary", "--quorate", &this], None),
+            ("no row", &["--quorate", &this, "--ordinary", "put:0"], Some("--ordinary")),
+            ("no keys", &["--quorate", &this, "--bulk", "0"], Some("--bulk")),
             ("nothing", &[], Some("--etcd")),
             ("no file", &["--etcd", "/no/such/etcd"], Some("--etcd")),
             (

@@ -16,6 +16,14 @@ pub(crate) enum Op {
     Get,
     /// A key is read from what the replica has.
     GetSerializable,
+    /// A version is compared, and the key read.
+    ReadTxn,
+    /// A transaction writes 32 keys.
+    BatchTxn,
+    /// A value of 64 KiB is written.
+    PutLarge,
+    /// A prefix of 100 keys is read.
+    List,
     /// A lease is kept alive.
     KeepAlive,
     /// A key is written at a pace, and each watcher is told.
@@ -25,11 +33,15 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 11] = [
         Self::Put,
         Self::Txn,
         Self::Get,
         Self::GetSerializable,
+        Self::ReadTxn,
+        Self::BatchTxn,
+        Self::PutLarge,
+        Self::List,
         Self::KeepAlive,
         Self::Watch,
         Self::Kill,
@@ -42,6 +54,10 @@ impl Op {
             Self::Txn => "txn",
             Self::Get => "get",
             Self::GetSerializable => "get-serializable",
+            Self::ReadTxn => "read-txn",
+            Self::BatchTxn => "txn-32",
+            Self::PutLarge => "put-64k",
+            Self::List => "list",
             Self::KeepAlive => "keepalive",
             Self::Watch => "watch",
             Self::Kill => "kill",
@@ -82,6 +98,38 @@ pub(crate) struct Cell {
     pub(crate) op: Op,
     pub(crate) clients: usize,
 }
+
+impl Cell {
+    const fn new(op: Op, clients: usize) -> Self {
+        Self { op, clients }
+    }
+}
+
+impl FromStr for Cell {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let expected = || "expected OP:CLIENTS, such as put:4".to_owned();
+        let (op, clients) = text.split_once(':').ok_or_else(expected)?;
+        Ok(Self::new(op.parse()?, clients.parse().map_err(|_| expected())?))
+    }
+}
+
+/// The workloads of ordinary applications, whose ratios are summed up in one geometric mean.
+pub(crate) const ORDINARY: [Cell; 10] = [
+    Cell::new(Op::Put, 1),
+    Cell::new(Op::Put, 4),
+    Cell::new(Op::Put, 16),
+    Cell::new(Op::Put, 64),
+    Cell::new(Op::Put, 256),
+    Cell::new(Op::ReadTxn, 8),
+    Cell::new(Op::BatchTxn, 8),
+    Cell::new(Op::PutLarge, 8),
+    Cell::new(Op::Get, 4),
+    Cell::new(Op::Get, 256),
+];
+/// Measured with them, and not part of the mean.
+pub(crate) const LIST: Cell = Cell::new(Op::List, 8);
 
 /// One stretch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +174,8 @@ mod tests {
             assert_eq!(op.name().parse(), Ok(op));
         }
         assert!("steal".parse::<Op>().is_err());
+        assert_eq!("list:8".parse(), Ok(LIST));
+        assert!("list".parse::<Cell>().is_err());
     }
 
     #[test]

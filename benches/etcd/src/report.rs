@@ -6,10 +6,11 @@ use quorate_bench::Percentiles;
 use quorate_bench::parts::aligned;
 use serde_json::{Value, json};
 
+use crate::bulk;
 use crate::figures::Figures;
 use crate::kill::Kills;
 use crate::load::VALUE_BYTES;
-use crate::plan::{Cell, Which};
+use crate::plan::{Cell, ORDINARY, Which};
 use crate::system::MEMBERS;
 
 const HEAD: [&str; 11] = [
@@ -39,6 +40,7 @@ pub(crate) struct Setting {
     pub(crate) at_unix_ms: u64,
     /// Percent of a core that each system uses when it is not asked anything.
     pub(crate) idle: Vec<(Which, f64)>,
+    pub(crate) is_general_client: bool,
 }
 
 /// All that was seen.
@@ -47,6 +49,7 @@ pub(crate) struct Report {
     pub(crate) setting: Setting,
     pub(crate) rows: Vec<Row>,
     pub(crate) kills: Vec<Kills>,
+    pub(crate) bulk: Vec<bulk::Round>,
 }
 
 impl Report {
@@ -66,6 +69,12 @@ impl Report {
             );
             let rows: Vec<Vec<String>> = self.rows.iter().map(|row| self.row(row)).collect();
             text += &aligned(&HEAD.map(str::to_owned), &rows);
+        }
+        if let Some((mean, lowest)) = self.ordinary() {
+            let _ = writeln!(text, "\nthe ten ordinary workloads: geometric mean {mean:.2}x, lowest {lowest:.2}x");
+        }
+        if !self.bulk.is_empty() {
+            text += &bulk::table(&self.bulk);
         }
         if !self.kills.is_empty() {
             let _ = writeln!(
@@ -125,6 +134,17 @@ impl Report {
             .flatten()
     }
 
+    /// The geometric mean and the lowest of the ratios of the ordinary workloads, if all were measured.
+    fn ordinary(&self) -> Option<(f64, f64)> {
+        let ratio = |cell: &Cell| {
+            let mut rows = self.rows.iter();
+            self.ratio(rows.find(|row| (row.cell, row.which) == (*cell, Which::Quorate))?)
+        };
+        let ratios: Vec<f64> = ORDINARY.iter().map(ratio).collect::<Option<_>>()?;
+        let mean = ratios.iter().product::<f64>().powf(1.0 / ratios.len() as f64);
+        Some((mean, ratios.into_iter().fold(f64::INFINITY, f64::min)))
+    }
+
     /// One line for each row, each with its newline.
     pub(crate) fn json_lines(&self) -> String {
         let rows = self.rows.iter().map(|row| {
@@ -133,6 +153,7 @@ impl Report {
                 "op": row.cell.op.name(),
                 "clients": row.cell.clients,
                 "system": row.which.name(),
+                "general_client": self.setting.is_general_client,
                 "stretches": figures.stretches,
                 "count": figures.count,
                 "per_s": figures.rate,
@@ -162,7 +183,8 @@ impl Report {
                 "setting": self.setting.json(),
             })
         });
-        rows.chain(kills).map(|line| line.to_string() + "\n").collect()
+        let bulk = bulk::json_rows(&self.bulk, &self.setting.json());
+        rows.chain(kills).chain(bulk).map(|line| line.to_string() + "\n").collect()
     }
 }
 
@@ -274,7 +296,24 @@ mod tests {
                 puts: 900,
                 ..Kills::new(Which::Quorate, View::Follower)
             }],
+            bulk: Vec::new(),
         }
+    }
+
+    #[test]
+    fn the_mean_needs_all_ten_ordinary_workloads() {
+        let mut report = Report::default();
+        for (number, cell) in ORDINARY.into_iter().enumerate() {
+            assert_eq!(report.ordinary(), None);
+            for (which, rate) in [(Which::Etcd, 100.0), (Which::Quorate, [50.0, 800.0][number % 2])] {
+                let figures = Figures {
+                    rate: Some(rate),
+                    ..Figures::default()
+                };
+                report.rows.push(Row { cell, which, figures });
+            }
+        }
+        assert!(report.table().contains("geometric mean 2.00x, lowest 0.50x"));
     }
 
     #[test]

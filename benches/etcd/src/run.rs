@@ -9,12 +9,13 @@ use quorate_bench::BenchError;
 use quorate_bench::parts::{cores, file_system, load, unix_ms};
 use tokio::time::sleep;
 
+use crate::bulk;
 use crate::cpu;
 use crate::figures::{Figures, Stretch};
 use crate::kill;
 use crate::load::Ground;
 use crate::options::Options;
-use crate::plan::{Cell, Op, Which, cells, turns};
+use crate::plan::{Cell, Op, Which, turns};
 use crate::report::{Report, Row, Setting};
 use crate::system::System;
 
@@ -35,22 +36,12 @@ pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
             .map_err(|error| BenchError::Broken(format!("there is no temporary directory: {error}")));
         temporary?.path().to_owned()
     };
-    let mut systems = Vec::new();
-    for which in options.systems() {
-        let program = match which {
-            Which::Etcd => options.etcd.as_ref(),
-            Which::Quorate => options.quorate.as_ref(),
-        };
-        let program = program.ok_or_else(|| BenchError::Broken("a system without a program".to_owned()))?;
-        eprintln!("starting {}", which.name());
-        systems.push(System::start(which, program, &directory).await?);
-    }
     let mut report = Report::new(setting(options, &directory));
-    let measured = measure(options, &systems, &mut report).await;
+    let measured = match options.bulk.is_empty() {
+        true => start_and_measure(options, &directory, &mut report).await,
+        false => bulk::run(options, &directory, &mut report.bulk).await,
+    };
     report.setting.load_after = load();
-    for system in systems {
-        system.stop().await;
-    }
     println!("{}", report.table());
     if let Some(path) = &options.json {
         append(path, &report.json_lines())?;
@@ -58,8 +49,21 @@ pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
     measured
 }
 
+async fn start_and_measure(options: &Options, directory: &Path, report: &mut Report) -> Result<(), BenchError> {
+    let mut systems = Vec::new();
+    for which in options.systems() {
+        eprintln!("starting {}", which.name());
+        systems.push(System::start(which, options.program(which)?, directory).await?);
+    }
+    let measured = measure(options, &systems, report).await;
+    for system in systems {
+        system.stop().await;
+    }
+    measured
+}
+
 async fn measure(options: &Options, systems: &[System], report: &mut Report) -> Result<(), BenchError> {
-    let cells = cells(&options.ops, &options.clients, &options.watchers);
+    let cells = options.cells();
     if !cells.is_empty() {
         for system in systems {
             let idle = idle(system).await;
@@ -97,7 +101,7 @@ async fn stretches(
     let outcome = async {
         let mut grounds = Vec::new();
         for system in systems {
-            grounds.push(Ground::prepare(system, &options.ops).await?);
+            grounds.push(Ground::prepare(system, cells, options.ordinary.is_some()).await?);
         }
         let turns = turns(cells, options.rounds, &options.systems());
         for (number, turn) in turns.iter().enumerate() {
@@ -111,6 +115,7 @@ async fn stretches(
             let long = Duration::from_secs_f64(options.seconds);
             let stretch = ground.stretch(system, turn.cell, long).await?;
             done.push((turn.cell, turn.which, stretch));
+            system.compact_if_large().await?;
         }
         Ok(())
     }
@@ -137,6 +142,7 @@ fn setting(options: &Options, directory: &Path) -> Setting {
         commit: options.commit.clone(),
         at_unix_ms: unix_ms(),
         idle: Vec::new(),
+        is_general_client: options.ordinary.is_some(),
     }
 }
 

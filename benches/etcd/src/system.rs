@@ -7,7 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_api::etcdserverpb::{StatusRequest, StatusResponse};
+use quorate_api::etcdserverpb::{CompactionRequest, StatusRequest, StatusResponse};
+use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_bench::BenchError;
 use quorate_bench::parts::{Members, Timing};
 use quorate_local::{Cluster, Plan, Process};
@@ -27,6 +28,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Entries that a follower may lack.
 const BEHIND_MAX: u64 = 100;
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// Half of etcd's default quota.
+const COMPACT_ABOVE_BYTES: i64 = 1 << 30;
+/// Members finish a compaction in the background.
+const AFTER_COMPACTION: Duration = Duration::from_secs(5);
 
 /// A running system. Dropping it kills what runs.
 pub(crate) struct System {
@@ -135,6 +140,23 @@ impl System {
             }
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// Keeps a long run below the quota.
+    pub(crate) async fn compact_if_large(&self) -> Result<(), BenchError> {
+        let channel = channel(&self.addresses[0])?;
+        let failed = |status: tonic::Status| BenchError::Etcd(format!("compact: {}", status.message()));
+        let status = MaintenanceClient::new(channel.clone()).status(StatusRequest {}).await;
+        let status = status.map_err(failed)?.into_inner();
+        if status.db_size_in_use > COMPACT_ABOVE_BYTES {
+            let request = CompactionRequest {
+                revision: status.header.unwrap_or_default().revision,
+                physical: true,
+            };
+            KvClient::new(channel).compact(request).await.map_err(failed)?;
+            sleep(AFTER_COMPACTION).await;
+        }
+        Ok(())
     }
 
     /// Ends all members.

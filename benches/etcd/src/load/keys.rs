@@ -26,6 +26,17 @@ pub(super) fn key(client: usize, turn: usize) -> Bytes {
     Bytes::from(format!("bench/key/{place:08}"))
 }
 
+/// Keys that share all but their last two digits.
+pub(super) const LISTED_KEYS: usize = 100;
+
+/// The prefix of that key which has [`LISTED_KEYS`], and the end of its range.
+pub(super) fn listed(client: usize, turn: usize) -> (Bytes, Bytes) {
+    let key = key(client, turn);
+    let prefix = key.slice(..key.len() - 2);
+    let end = [&prefix[..], b":"].concat();
+    (prefix, end.into())
+}
+
 /// A value of the right size.
 pub(super) fn value() -> Bytes {
     Bytes::from(vec![b'v'; VALUE_BYTES])

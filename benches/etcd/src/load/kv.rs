@@ -87,7 +87,7 @@ impl Caller for KvCaller {
     }
 }
 
-fn put(key: Bytes, value: Bytes) -> PutRequest {
+pub(super) fn put(key: Bytes, value: Bytes) -> PutRequest {
     PutRequest {
         key,
         value,
@@ -95,7 +95,7 @@ fn put(key: Bytes, value: Bytes) -> PutRequest {
     }
 }
 
-fn get(key: Bytes, serializable: bool) -> RangeRequest {
+pub(super) fn get(key: Bytes, serializable: bool) -> RangeRequest {
     RangeRequest {
         key,
         serializable,
@@ -104,7 +104,7 @@ fn get(key: Bytes, serializable: bool) -> RangeRequest {
 }
 
 /// Holds for every key that is there.
-fn txn(key: Bytes, value: Bytes) -> TxnRequest {
+pub(super) fn txn(key: Bytes, value: Bytes) -> TxnRequest {
     let compare = Compare {
         result: CompareResult::Greater.into(),
         target: CompareTarget::Version.into(),

@@ -4,6 +4,7 @@
 //! is under way at the end; a call that is not answered long after it counts as failed. Left out on purpose: which system
 //! and when.
 
+mod general;
 mod keepalive;
 mod keys;
 mod kv;
@@ -42,19 +43,21 @@ const CONNECTIONS_MAX: usize = 100;
 /// What a system needs before the first stretch.
 pub(crate) struct Ground {
     leases: Vec<i64>,
+    /// Keys are always read and written through tonic, also where a leaner client exists.
+    is_general_client: bool,
 }
 
 impl Ground {
-    /// Writes all keys, and grants leases when `ops` need them.
-    pub(crate) async fn prepare(system: &System, ops: &[Op]) -> Result<Self, BenchError> {
+    /// Writes all keys, and grants leases when `cells` need them.
+    pub(crate) async fn prepare(system: &System, cells: &[Cell], is_general_client: bool) -> Result<Self, BenchError> {
         let channels = connections(system, CONNECTIONS_MAX)?;
         keys::fill(&channels).await?;
-        let leases = if ops.contains(&Op::KeepAlive) {
+        let leases = if cells.iter().any(|cell| cell.op == Op::KeepAlive) {
             keepalive::grant(&channels).await?
         } else {
             Vec::new()
         };
-        Ok(Self { leases })
+        Ok(Self { leases, is_general_client })
     }
 
     /// One stretch.
@@ -72,7 +75,7 @@ impl Ground {
                 let callers = keepalive::callers(&channels, clients, &self.leases).await?;
                 Ok(closed_loop(system, callers, long).await)
             }
-            op => {
+            op @ (Op::Put | Op::Txn | Op::Get | Op::GetSerializable) if !self.is_general_client => {
                 let (mut lines, mut carriers) = (Vec::new(), JoinSet::new());
                 for address in ends(system, clients) {
                     lines.push(Line::open(address, kv::method(op), &mut carriers).await?);
@@ -80,6 +83,10 @@ impl Ground {
                 let stretch = closed_loop(system, kv::callers(op, &lines, clients), long).await;
                 carriers.shutdown().await;
                 Ok(stretch)
+            }
+            op => {
+                let callers = general::callers(op, &connections(system, clients)?, clients);
+                Ok(closed_loop(system, callers, long).await)
             }
         }
     }

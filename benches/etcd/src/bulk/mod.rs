@@ -1,0 +1,218 @@
+//! Bulk work beside one small writer: four full lists at once, a prefix delete, and a compaction.
+//!
+//! Each round starts a new cluster and fills it, and the systems take turns. Bulk requests go to the leader. The writer goes round
+//! all members, on a thread of its own, because decoding a list would otherwise count as its wait.
+
+mod report;
+mod writer;
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::request_op::Request;
+use quorate_api::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
+use quorate_bench::BenchError;
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::options::Options;
+use crate::plan::Which;
+use crate::system::{System, channel};
+pub(crate) use report::{json_rows, table};
+use writer::Writer;
+
+const PREFIX: Bytes = Bytes::from_static(b"bulk/");
+const PREFIX_END: Bytes = Bytes::from_static(b"bulk0");
+const VALUE: Bytes = Bytes::from_static(&[b'v'; 100]);
+/// etcd's default limit.
+const PUTS_PER_TXN: usize = 128;
+const FILLERS: usize = 16;
+const LISTS: usize = 4;
+/// The writer goes on for this long after each step.
+const AFTERWARDS: Duration = Duration::from_millis(500);
+/// Quorate frees compacted history after it has responded. The writer runs for at least this long per key, to cover that.
+const FREEING_PER_KEY: Duration = Duration::from_micros(8);
+
+const STEPS: [&str; 3] = ["lists", "delete", "compaction"];
+
+/// One step of one round.
+#[derive(Debug, Clone, Copy)]
+struct Step {
+    took: Duration,
+    longest_wait: Duration,
+}
+
+/// One round of one system.
+#[derive(Debug)]
+pub(crate) struct Round {
+    which: Which,
+    keys: usize,
+    /// In the order of [`STEPS`].
+    steps: [Step; 3],
+    elections: u64,
+    /// Of the member that took the most.
+    peak_bytes: u64,
+}
+
+/// Adds each round to `rounds` as it finishes.
+pub(crate) async fn run(options: &Options, directory: &Path, rounds: &mut Vec<Round>) -> Result<(), BenchError> {
+    for &keys in &options.bulk {
+        for round in 0..options.rounds as usize {
+            let mut systems = options.systems();
+            let first = round % systems.len();
+            systems.rotate_left(first);
+            for which in systems {
+                let name = format!("bulk-{keys}-{round}-{}", which.name());
+                let directory = directory.join(&name);
+                let system = System::start(which, options.program(which)?, &directory).await?;
+                let measured = measure(&system, keys).await;
+                system.stop().await;
+                eprintln!("{name}: {measured:.0?}");
+                rounds.push(measured?);
+                // Gigabytes. A failed round keeps its logs.
+                std::fs::remove_dir_all(&directory).map_err(|cause| BenchError::Io {
+                    what: "remove a round's data".to_owned(),
+                    cause,
+                })?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn measure(system: &System, keys: usize) -> Result<Round, BenchError> {
+    let client = async || {
+        let leader = &system.addresses()[system.settle().await?];
+        Ok::<_, BenchError>(KvClient::new(channel(leader)?).max_decoding_message_size(usize::MAX))
+    };
+    let filler = client().await?;
+    let fillers = (0..FILLERS).map(|number| fill(filler.clone(), number, keys));
+    try_join_all(fillers).await.map_err(|status| failed("fill", &status))?;
+    let (term, _) = count(client().await?).await.map_err(|status| failed("count", &status))?;
+
+    let mut listers = Vec::new();
+    for _ in 0..LISTS {
+        listers.push(list(client().await?, keys));
+    }
+    let lists = async { try_join_all(listers).await.map(drop) };
+    let lists = step(system, "list", Duration::ZERO, lists).await?;
+    let delete = step(system, "delete", Duration::ZERO, delete(client().await?)).await?;
+    let freeing = FREEING_PER_KEY.mul_f64(keys as f64);
+    let compaction = step(system, "compact", freeing, compact(client().await?)).await?;
+
+    let (last_term, left) = count(client().await?).await.map_err(|status| failed("count", &status))?;
+    if left != 0 {
+        return Err(BenchError::Broken(format!("{left} keys are left after the delete")));
+    }
+    Ok(Round {
+        which: system.which,
+        keys,
+        steps: [lists, delete, compaction],
+        elections: last_term - term,
+        peak_bytes: system.pids().into_iter().filter_map(peak_bytes).max().unwrap_or(0),
+    })
+}
+
+/// Runs `work` beside the writer, which goes on for `at_least` this long.
+async fn step(
+    system: &System,
+    name: &str,
+    at_least: Duration,
+    work: impl Future<Output = Result<(), Status>>,
+) -> Result<Step, BenchError> {
+    let writer = Writer::start(system.addresses()).await;
+    let began = Instant::now();
+    let done = work.await;
+    let took = began.elapsed();
+    sleep_until(began + at_least).await;
+    sleep(AFTERWARDS).await;
+    let longest_wait = writer.stop().await?;
+    done.map_err(|status| failed(name, &status))?;
+    Ok(Step { took, longest_wait })
+}
+
+async fn fill(mut client: KvClient<Channel>, filler: usize, keys: usize) -> Result<(), Status> {
+    for first in (0..keys).step_by(PUTS_PER_TXN).skip(filler).step_by(FILLERS) {
+        let put = |number| RequestOp {
+            request: Some(Request::RequestPut(PutRequest {
+                key: format!("bulk/{number:011}").into(),
+                value: VALUE,
+                ..PutRequest::default()
+            })),
+        };
+        let request = TxnRequest {
+            success: (first..keys.min(first + PUTS_PER_TXN)).map(put).collect(),
+            ..TxnRequest::default()
+        };
+        client.txn(request).await?;
+    }
+    Ok(())
+}
+
+fn everything() -> RangeRequest {
+    RangeRequest {
+        key: PREFIX,
+        range_end: PREFIX_END,
+        ..RangeRequest::default()
+    }
+}
+
+/// The term, and the number of keys.
+async fn count(mut client: KvClient<Channel>) -> Result<(u64, i64), Status> {
+    let request = RangeRequest {
+        count_only: true,
+        ..everything()
+    };
+    let response = client.range(request).await?.into_inner();
+    Ok((response.header.unwrap_or_default().raft_term, response.count))
+}
+
+async fn list(mut client: KvClient<Channel>, keys: usize) -> Result<(), Status> {
+    match client.range(everything()).await?.get_ref().kvs.len() {
+        listed if listed == keys => Ok(()),
+        listed => Err(Status::internal(format!("{listed} of {keys} keys were listed"))),
+    }
+}
+
+async fn delete(mut client: KvClient<Channel>) -> Result<(), Status> {
+    let request = DeleteRangeRequest {
+        key: PREFIX,
+        range_end: PREFIX_END,
+        prev_kv: false,
+    };
+    match client.delete_range(request).await {
+        // A server gives up waiting after 7 s, and still applies the delete. The round checks that at its end.
+        Err(status) if status.code() == Code::Unavailable => Ok(()),
+        deleted => deleted.map(drop),
+    }
+}
+
+async fn compact(mut client: KvClient<Channel>) -> Result<(), Status> {
+    let request = RangeRequest {
+        key: PREFIX,
+        ..RangeRequest::default()
+    };
+    let header = client.range(request).await?.into_inner().header;
+    let request = CompactionRequest {
+        revision: header.unwrap_or_default().revision,
+        physical: true,
+    };
+    client.compact(request).await.map(drop)
+}
+
+fn failed(what: &str, status: &Status) -> BenchError {
+    BenchError::Etcd(format!("{what}: {}", status.message()))
+}
+
+/// The highest resident memory of a process so far.
+fn peak_bytes(pid: u32) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+    Some(peak.split_whitespace().next()?.parse::<u64>().ok()? * 1_024)
+}

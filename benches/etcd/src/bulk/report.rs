@@ -1,0 +1,93 @@
+//! The rounds of the bulk scenario as a table of medians, and as JSON.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_bench::parts::aligned;
+use serde_json::{Value, json};
+
+use super::{Round, STEPS};
+use crate::figures::median;
+use crate::plan::Which;
+
+const HEAD: [&str; 8] = ["keys", "step", "system", "longest wait", "ratio", "took", "elections", "peak MB"];
+
+fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
+
+pub(crate) fn table(rounds: &[Round]) -> String {
+    let mut rows = Vec::new();
+    for keys in rounds.iter().map(|round| round.keys).collect::<BTreeSet<_>>() {
+        let of = |which| rounds.iter().filter(move |round| (round.keys, round.which) == (keys, which));
+        let middle = |which, figure: &dyn Fn(&Round) -> f64| median(&of(which).map(figure).collect::<Vec<_>>());
+        for (step, name) in STEPS.into_iter().enumerate() {
+            let wait = |which| middle(which, &|round| millis(round.steps[step].longest_wait));
+            for which in [Which::Etcd, Which::Quorate] {
+                let Some(own) = wait(which) else {
+                    continue;
+                };
+                let etcd = wait(Which::Etcd).filter(|_| which == Which::Quorate);
+                let rounded = |figure: Option<f64>| format!("{:.0}", figure.unwrap_or_default());
+                rows.push(vec![
+                    keys.to_string(),
+                    name.to_owned(),
+                    which.name().to_owned(),
+                    rounded(Some(own)),
+                    etcd.map_or_else(|| "-".to_owned(), |etcd| format!("{:.2}x", own / etcd)),
+                    rounded(middle(which, &|round| millis(round.steps[step].took))),
+                    of(which).map(|round| round.elections).sum::<u64>().to_string(),
+                    rounded(middle(which, &|round| round.peak_bytes as f64 / 1e6)),
+                ]);
+            }
+        }
+    }
+    let title = "bulk work beside a small writer: medians in ms; elections and peak memory are of whole rounds";
+    format!("{title}\n{}", aligned(&HEAD.map(str::to_owned), &rows))
+}
+
+/// One for each step of each round.
+pub(crate) fn json_rows(rounds: &[Round], setting: &Value) -> Vec<Value> {
+    let mut rows = Vec::new();
+    for round in rounds {
+        rows.extend(STEPS.iter().zip(round.steps).map(|(name, step)| {
+            json!({
+                "op": format!("bulk-{name}"),
+                "keys": round.keys,
+                "system": round.which.name(),
+                "longest_wait_ms": millis(step.longest_wait),
+                "took_ms": millis(step.took),
+                "elections": round.elections,
+                "peak_bytes": round.peak_bytes,
+                "setting": setting,
+            })
+        }));
+    }
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Step;
+    use super::*;
+
+    #[test]
+    fn the_ratio_is_of_medians() {
+        let round = |(which, wait_ms)| Round {
+            which,
+            keys: 10,
+            steps: [Step {
+                took: Duration::from_secs(1),
+                longest_wait: Duration::from_millis(wait_ms),
+            }; 3],
+            elections: 1,
+            peak_bytes: 5_000_000,
+        };
+        let quorate = [10, 900, 50].map(|wait| (Which::Quorate, wait));
+        let rounds: Vec<_> = quorate.into_iter().chain([(Which::Etcd, 200)]).map(round).collect();
+        let table = table(&rounds);
+        let last: Vec<_> = table.trim_end().lines().last().expect("a row").split_whitespace().collect();
+        assert_eq!(last, ["10", "compaction", "quorate", "50", "0.25x", "1000", "3", "5"]);
+        assert_eq!(json_rows(&rounds, &Value::Null).len(), 12);
+    }
+}

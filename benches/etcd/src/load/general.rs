@@ -1,0 +1,89 @@
+//! Clients that call through tonic's generated code, as an application does.
+
+use bytes::Bytes;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::request_op::Request;
+use quorate_api::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::Caller;
+use super::keys::{LISTED_KEYS, key, listed, value};
+use super::kv::{get, put, shares, txn};
+use crate::plan::Op;
+
+const PUTS_PER_TXN: usize = 32;
+const LARGE_VALUE_BYTES: usize = 64 * 1024;
+
+pub(super) struct GeneralCaller {
+    op: Op,
+    number: usize,
+    /// With fewer clients than members, each client's calls go round them.
+    clients: Vec<KvClient<Channel>>,
+    value: Bytes,
+}
+
+pub(super) fn callers(op: Op, channels: &[Channel], clients: usize) -> Vec<GeneralCaller> {
+    let value = match op {
+        Op::PutLarge => Bytes::from(vec![b'v'; LARGE_VALUE_BYTES]),
+        _ => value(),
+    };
+    let caller = |number| GeneralCaller {
+        op,
+        number,
+        clients: shares(channels, number, clients).into_iter().map(KvClient::new).collect(),
+        value: value.clone(),
+    };
+    (0..clients).map(caller).collect()
+}
+
+fn operation(request: Request) -> RequestOp {
+    RequestOp {
+        request: Some(request),
+    }
+}
+
+impl Caller for GeneralCaller {
+    async fn call(&mut self, turn: usize) -> Result<(), Status> {
+        let (number, value) = (self.number, self.value.clone());
+        let member = turn % self.clients.len();
+        let client = &mut self.clients[member];
+        let is_right = match self.op {
+            Op::Put => client.put(put(key(number, turn), value)).await?.get_ref().header.is_some(),
+            // Keys of their own, so that reads find values of the usual size.
+            Op::PutLarge => {
+                let key = format!("bench/large/{number}").into();
+                client.put(put(key, value)).await?.get_ref().header.is_some()
+            }
+            Op::Txn => client.txn(txn(key(number, turn), value)).await?.get_ref().succeeded,
+            Op::ReadTxn => {
+                let request = TxnRequest {
+                    success: vec![operation(Request::RequestRange(get(key(number, turn), false)))],
+                    ..txn(key(number, turn), value)
+                };
+                client.txn(request).await?.get_ref().responses.len() == 1
+            }
+            Op::BatchTxn => {
+                let keys = (0..PUTS_PER_TXN).map(|index| key(number, turn * PUTS_PER_TXN + index));
+                let request = TxnRequest {
+                    success: keys.map(|key| operation(Request::RequestPut(put(key, value.clone())))).collect(),
+                    ..TxnRequest::default()
+                };
+                client.txn(request).await?.get_ref().responses.len() == PUTS_PER_TXN
+            }
+            Op::List => {
+                let (key, range_end) = listed(number, turn);
+                let request = RangeRequest {
+                    range_end,
+                    ..get(key, false)
+                };
+                client.range(request).await?.get_ref().kvs.len() == LISTED_KEYS
+            }
+            op => {
+                let request = get(key(number, turn), op == Op::GetSerializable);
+                client.range(request).await?.get_ref().kvs.len() == 1
+            }
+        };
+        is_right.then_some(()).ok_or_else(|| Status::internal("the response is wrong"))
+    }
+}
