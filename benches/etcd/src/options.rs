@@ -84,7 +84,11 @@ impl Options {
             return refuse("--ordinary has kill; use --ops for it".to_owned());
         }
         let ordinary: Vec<usize> = rows.map(|cell| cell.clients).collect();
-        for (flag, counts) in [("--clients", &self.clients), ("--watchers", &self.watchers), ("--ordinary", &ordinary)] {
+        for (flag, counts) in [
+            ("--clients", &self.clients),
+            ("--watchers", &self.watchers),
+            ("--ordinary", &ordinary),
+        ] {
             if let Some(count) = counts.iter().find(|count| !(1..=CLIENTS_MAX).contains(*count)) {
                 return refuse(format!("{flag} has {count}; use 1 to {CLIENTS_MAX}"));
             }
@@ -137,7 +141,11 @@ mod tests {
         let cases: &[(&str, &[&str], Option<&str>)] = &[
             ("good", &["--quorate", &this], None),
             ("ordinary", &["--ordinary", "--quorate", &this], None),
-            ("no row", &["--quorate", &this, "--ordinary", "put:0"], Some("--ordinary")),
+            (
+                "no row",
+                &["--quorate", &this, "--ordinary", "put:0"],
+                Some("--ordinary"),
+            ),
             ("no keys", &["--quorate", &this, "--bulk", "0"], Some("--bulk")),
             ("nothing", &[], Some("--etcd")),
             ("no file", &["--etcd", "/no/such/etcd"], Some("--etcd")),

@@ -71,7 +71,10 @@ impl Report {
             text += &aligned(&HEAD.map(str::to_owned), &rows);
         }
         if let Some((mean, lowest)) = self.ordinary() {
-            let _ = writeln!(text, "\nthe ten ordinary workloads: geometric mean {mean:.2}x, lowest {lowest:.2}x");
+            let _ = writeln!(
+                text,
+                "\nthe ten ordinary workloads: geometric mean {mean:.2}x, lowest {lowest:.2}x"
+            );
         }
         if !self.bulk.is_empty() {
             text += &bulk::table(&self.bulk);
@@ -184,7 +187,10 @@ impl Report {
             })
         });
         let bulk = bulk::json_rows(&self.bulk, &self.setting.json());
-        rows.chain(kills).chain(bulk).map(|line| line.to_string() + "\n").collect()
+        rows.chain(kills)
+            .chain(bulk)
+            .map(|line| line.to_string() + "\n")
+            .collect()
     }
 }
 

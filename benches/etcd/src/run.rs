@@ -49,7 +49,11 @@ pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
     measured
 }
 
-async fn start_and_measure(options: &Options, directory: &Path, report: &mut Report) -> Result<(), BenchError> {
+async fn start_and_measure(
+    options: &Options,
+    directory: &Path,
+    report: &mut Report,
+) -> Result<(), BenchError> {
     let mut systems = Vec::new();
     for which in options.systems() {
         eprintln!("starting {}", which.name());

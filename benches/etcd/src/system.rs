@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{CompactionRequest, StatusRequest, StatusResponse};
-use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_bench::BenchError;
 use quorate_bench::parts::{Members, Timing};
 use quorate_local::{Cluster, Plan, Process};
@@ -146,7 +146,9 @@ impl System {
     pub(crate) async fn compact_if_large(&self) -> Result<(), BenchError> {
         let channel = channel(&self.addresses[0])?;
         let failed = |status: tonic::Status| BenchError::Etcd(format!("compact: {}", status.message()));
-        let status = MaintenanceClient::new(channel.clone()).status(StatusRequest {}).await;
+        let status = MaintenanceClient::new(channel.clone())
+            .status(StatusRequest {})
+            .await;
         let status = status.map_err(failed)?.into_inner();
         if status.db_size_in_use > COMPACT_ABOVE_BYTES {
             let request = CompactionRequest {

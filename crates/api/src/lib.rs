@@ -4,10 +4,12 @@
 //! Promises: what stands in the protos, nothing more. Left out on purpose: meaning. What a call does is decided in
 //! `quorate-machine`, how it is answered in `quorate-server` and `quorate-etcd`.
 
+mod body;
 mod codec;
 mod detail;
 mod timeout;
 
+pub use body::ChunkedBody;
 pub use codec::{BytesCodec, LeanCodec, undecodable};
 pub use detail::{DetailError, decode_detail, decode_status, encode_status, status_with_detail};
 pub use timeout::timeout_of;

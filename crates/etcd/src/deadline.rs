@@ -9,6 +9,8 @@ use quorate_api::timeout_of;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
+use crate::limits::RESPONSE_WAIT_MAX;
+
 /// However long the caller would wait: what etcd gives a request with its default timeouts.
 pub(crate) const PATIENCE_MAX: Duration = Duration::from_secs(7);
 /// The answer's way back gets a tenth of the time, at most this.
@@ -19,13 +21,19 @@ pub(crate) fn of(metadata: &MetadataMap) -> Instant {
     Instant::now() + patience(timeout_of(metadata))
 }
 
+/// Until when a call that arrives now may wait for the response budget. Large responses take turns, so this can be later.
+pub(crate) fn for_response(metadata: &MetadataMap) -> Instant {
+    Instant::now() + wait(timeout_of(metadata), RESPONSE_WAIT_MAX)
+}
+
 fn patience(waits: Option<Duration>) -> Duration {
-    let Some(waits) = waits else {
-        return PATIENCE_MAX;
-    };
-    waits
-        .saturating_sub((waits / 10).min(WAY_BACK_MAX))
-        .min(PATIENCE_MAX)
+    wait(waits, PATIENCE_MAX)
+}
+
+fn wait(timeout: Option<Duration>, most: Duration) -> Duration {
+    timeout.map_or(most, |timeout| {
+        timeout.saturating_sub((timeout / 10).min(WAY_BACK_MAX)).min(most)
+    })
 }
 
 #[cfg(test)]

@@ -5,16 +5,19 @@
 use quorate_api::etcdserverpb::kv_server;
 use quorate_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+    RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
-use quorate_replica::machine::{Command, Image, KvNeed, KvReply, Reply};
+use quorate_replica::machine::{Command, Image, KvNeed, KvRanged, KvReply, KvTxn, Reply};
+use quorate_types::Revision;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::auth::{Credentials, Guard};
-use crate::convert::{answer, request as convert};
-use crate::limits::TXN_OPS_MAX;
-use crate::node::{Node, decide};
+use crate::convert::request::{self as convert, Limits};
+use crate::convert::{Invalid, answer};
+use crate::limits::SHORT_READ_KEYS;
+use crate::node::{Node, Stamp, decide};
+use crate::response::{Built, Delivery, Encoded, Responder, applied_without_response};
 use crate::{deadline, error};
 
 /// What a call ends with.
@@ -23,16 +26,35 @@ type Answer<T> = Result<Response<T>, Status>;
 pub(crate) struct Kv<N> {
     pub(crate) node: N,
     pub(crate) guard: Guard,
-    pub(crate) txn_ops_max: usize,
+    pub(crate) limits: Limits,
+    pub(crate) responder: Responder,
+}
+
+/// The caller of a request, and how long it waits.
+struct Call {
+    credentials: Credentials,
+    deadline: Instant,
+    response_deadline: Instant,
+}
+
+impl Call {
+    fn of<T>(request: &Request<T>) -> Self {
+        Self {
+            credentials: Credentials::of(request.metadata()),
+            deadline: deadline::of(request.metadata()),
+            response_deadline: deadline::for_response(request.metadata()),
+        }
+    }
 }
 
 impl<N: Node> Kv<N> {
-    /// With etcd's default limit.
+    /// With etcd's default limits, for callers within the process.
     pub(crate) fn new(node: N, guard: Guard) -> Self {
         Self {
             node,
             guard,
-            txn_ops_max: TXN_OPS_MAX,
+            limits: Limits::DEFAULT,
+            responder: Responder::whole(),
         }
     }
 
@@ -49,81 +71,175 @@ impl<N: Node> Kv<N> {
         image.map_err(|unavailable| error::unavailable(&unavailable))
     }
 
-    /// Proposes a transaction.
-    async fn transact(
+    /// The same, if the caller may read it.
+    async fn permitted_image(
         &self,
-        shown: &Credentials,
-        command: Command,
-        deadline: Instant,
-    ) -> Result<KvReply, Status> {
-        match self.guard.decide(&self.node, shown, command, deadline).await? {
-            Reply::Kv(reply) => Ok(reply),
-            _ => Err(error::unexpected()),
-        }
+        call: &Call,
+        is_serializable: bool,
+        need: &KvNeed<'_>,
+    ) -> Result<Image, Status> {
+        let image = self.image(is_serializable, call.deadline).await?;
+        self.guard
+            .read(&self.node, image, &call.credentials, need, call.deadline)
+            .await
     }
-}
 
-#[tonic::async_trait]
-impl<N: Node> kv_server::Kv for Kv<N> {
-    async fn range(&self, request: Request<RangeRequest>) -> Answer<RangeResponse> {
-        let shown = Credentials::of(request.metadata());
-        let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
+    /// Returns the present revision too.
+    async fn read_range(
+        &self,
+        call: &Call,
+        request: RangeRequest,
+    ) -> Result<(Revision, Built<KvRanged>), Status> {
         let is_serializable = request.serializable;
         let range = convert::range(request).map_err(error::invalid)?;
-        let image = self.image(is_serializable, deadline).await?;
         let need = KvNeed::Read {
             key: &range.key,
             range_end: &range.range_end,
         };
-        let image = self
-            .guard
-            .read(&self.node, image, &shown, &need, deadline)
+        let image = self.permitted_image(call, is_serializable, &need).await?;
+        let revision = image.kv_revision();
+        let read = |image: &Image| image.kv_range(&range).map_err(|refusal| error::refused(&refusal));
+        if image.kv_range_is_short(&range, SHORT_READ_KEYS) {
+            return Ok((revision, Built::short(read(&image)?)));
+        }
+        let cost = |image: &Image| image.kv_range_cost(&range);
+        let built = self
+            .responder
+            .build(image, call.response_deadline, cost, read)
             .await?;
-        let ranged = image
-            .kv_range(&range)
-            .map_err(|refusal| error::refused(&refusal))?;
-        let header = self.node.stamp().header(image.kv_revision());
-        Ok(Response::new(answer::range(header, ranged)))
+        Ok((revision, built))
+    }
+
+    async fn read_txn(
+        &self,
+        call: &Call,
+        is_serializable: bool,
+        txn: &KvTxn,
+    ) -> Result<Built<KvReply>, Status> {
+        let image = self
+            .permitted_image(call, is_serializable, &KvNeed::Txn(txn))
+            .await?;
+        let read = |image: &Image| image.kv_read_txn(txn).map_err(|refusal| error::refused(&refusal));
+        if image.kv_txn_is_short(txn, SHORT_READ_KEYS) {
+            return Ok(Built::short(read(&image)?));
+        }
+        let cost = |image: &Image| image.kv_txn_cost(txn);
+        self.responder
+            .build(image, call.response_deadline, cost, read)
+            .await
+    }
+
+    /// Proposes a transaction, and responds with a `whole` or an `encoded` message.
+    async fn write<M: Default>(
+        &self,
+        call: &Call,
+        command: Command,
+        whole: fn(&Stamp, KvReply) -> Option<M>,
+        encoded: fn(&Stamp, KvReply) -> Option<Encoded>,
+    ) -> Answer<M> {
+        let txn = match &command {
+            Command::Kv(txn) if txn.returns_rows() => Some(txn.clone()),
+            _ => None,
+        };
+        let decided = self
+            .guard
+            .decide(&self.node, &call.credentials, command, call.deadline);
+        let Reply::Kv(reply) = decided.await? else {
+            return Err(error::unexpected());
+        };
+        let (stamp, revision) = (self.node.stamp(), reply.revision);
+        let without_response = |cause| applied_without_response(revision, &cause);
+        let built = match txn {
+            Some(txn) if reply.rows_omitted => {
+                self.rebuild(call, txn, reply).await.map_err(without_response)?
+            }
+            _ => Built::short(reply),
+        };
+        let (whole, encoded) = (|reply| whole(&stamp, reply), |reply| encoded(&stamp, reply));
+        let response = self
+            .responder
+            .respond(built, call.response_deadline, whole, encoded);
+        response.await.map_err(without_response)
+    }
+
+    /// Builds the rows that the state machine left out of a large result.
+    async fn rebuild(&self, call: &Call, txn: KvTxn, reply: KvReply) -> Result<Built<KvReply>, Status> {
+        let image = self
+            .node
+            .read_stale()
+            .map_err(|unavailable| error::unavailable(&unavailable))?;
+        let (revision, command) = (reply.revision, Command::Kv(txn.clone()));
+        let cost = |image: &Image| image.kv_applied_txn_cost(&txn, revision);
+        let complete = |image: &Image| match image.complete(&command, Ok(Reply::Kv(reply))) {
+            Some(Ok(Reply::Kv(reply))) => Ok(reply),
+            _ => Err(error::invalid(Invalid::Compacted)),
+        };
+        self.responder
+            .build(image, call.response_deadline, cost, complete)
+            .await
+    }
+}
+
+fn whole_txn(stamp: &Stamp, reply: KvReply) -> Option<TxnResponse> {
+    Some(answer::txn(stamp, reply))
+}
+
+fn encoded_txn(stamp: &Stamp, reply: KvReply) -> Option<Encoded> {
+    Some(Encoded::txn(stamp.header(reply.revision), reply.result))
+}
+
+#[tonic::async_trait]
+impl<N: Node> kv_server::Kv for Kv<N> {
+    type RangeStreamStream = Delivery<RangeStreamResponse>;
+
+    async fn range(&self, request: Request<RangeRequest>) -> Answer<RangeResponse> {
+        let call = Call::of(&request);
+        let (revision, built) = self.read_range(&call, request.into_inner()).await?;
+        let header = self.node.stamp().header(revision);
+        let whole = |ranged| Some(answer::range(header, ranged));
+        let encoded = |ranged| Some(Encoded::range(header, ranged));
+        self.responder
+            .respond(built, call.response_deadline, whole, encoded)
+            .await
+    }
+
+    async fn range_stream(&self, request: Request<RangeRequest>) -> Answer<Self::RangeStreamStream> {
+        let call = Call::of(&request);
+        let (revision, built) = self.read_range(&call, request.into_inner()).await?;
+        let header = self.node.stamp().header(revision);
+        let messages = self.responder.stream(built, header, call.response_deadline);
+        messages.await.map(Response::new)
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Answer<PutResponse> {
-        let deadline = deadline::of(request.metadata());
-        let shown = Credentials::of(request.metadata());
-        let command = convert::put(request.into_inner()).map_err(error::invalid)?;
-        let reply = self.transact(&shown, command, deadline).await?;
-        let answer = answer::put(&self.node.stamp(), reply);
-        answer.map(Response::new).ok_or_else(error::unexpected)
+        let call = Call::of(&request);
+        let command = convert::put(request.into_inner(), self.limits).map_err(error::invalid)?;
+        self.write(&call, command, answer::put, Encoded::single).await
     }
 
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> Answer<DeleteRangeResponse> {
-        let deadline = deadline::of(request.metadata());
-        let shown = Credentials::of(request.metadata());
-        let command = convert::delete(request.into_inner()).map_err(error::invalid)?;
-        let reply = self.transact(&shown, command, deadline).await?;
-        let answer = answer::delete(&self.node.stamp(), reply);
-        answer.map(Response::new).ok_or_else(error::unexpected)
+        let call = Call::of(&request);
+        let command = convert::delete(request.into_inner(), self.limits).map_err(error::invalid)?;
+        self.write(&call, command, answer::delete, Encoded::single).await
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Answer<TxnResponse> {
-        let deadline = deadline::of(request.metadata());
-        let shown = Credentials::of(request.metadata());
+        let call = Call::of(&request);
         let is_serializable = convert::is_serializable(request.get_ref());
-        let command = convert::txn(request.into_inner(), self.txn_ops_max).map_err(error::invalid)?;
-        let reply = match &command {
+        match convert::txn(request.into_inner(), self.limits).map_err(error::invalid)? {
             Command::Kv(txn) if txn.is_read_only() => {
-                let image = self.image(is_serializable, deadline).await?;
-                let need = KvNeed::Txn(txn);
-                let image = self
-                    .guard
-                    .read(&self.node, image, &shown, &need, deadline)
-                    .await?;
-                image
-                    .kv_read_txn(txn)
-                    .map_err(|refusal| error::refused(&refusal))?
+                let built = self.read_txn(&call, is_serializable, &txn).await?;
+                let stamp = self.node.stamp();
+                let (whole, encoded) = (
+                    |reply| whole_txn(&stamp, reply),
+                    |reply| encoded_txn(&stamp, reply),
+                );
+                self.responder
+                    .respond(built, call.response_deadline, whole, encoded)
+                    .await
             }
-            _ => self.transact(&shown, command, deadline).await?,
-        };
-        Ok(Response::new(answer::txn(&self.node.stamp(), reply)))
+            command => self.write(&call, command, whole_txn, encoded_txn).await,
+        }
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Answer<CompactionResponse> {

@@ -78,6 +78,7 @@ pub mod limits;
 mod lock;
 mod maintenance;
 mod node;
+mod response;
 #[cfg(test)]
 mod testing;
 mod watch;
@@ -90,6 +91,7 @@ pub use lease::policy::{LeasePolicy, LeasePolicyError, ORPHAN_GRACE_MIN};
 pub use node::{Node, Stamp};
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use quorate_api::etcdserverpb::auth_server::AuthServer;
@@ -114,6 +116,10 @@ pub struct Settings {
     pub leases: LeasePolicy,
     /// Takes the place of [`limits::TXN_OPS_MAX`] for what clients send to this replica.
     pub txn_ops_max: usize,
+    /// Takes the place of [`limits::REQUEST_BYTES_MAX`], up to [`limits::REQUEST_BYTES_CEILING`].
+    pub request_bytes_max: usize,
+    /// Takes the place of [`limits::WATCH_PROGRESS_EVERY`].
+    pub watch_progress_every: Duration,
 }
 
 impl Default for Settings {
@@ -121,6 +127,8 @@ impl Default for Settings {
         Self {
             leases: LeasePolicy::default(),
             txn_ops_max: limits::TXN_OPS_MAX,
+            request_bytes_max: limits::REQUEST_BYTES_MAX,
+            watch_progress_every: limits::WATCH_PROGRESS_EVERY,
         }
     }
 }
@@ -137,9 +145,11 @@ pub fn routes(
     ending: &CancellationToken,
     tasks: &TaskTracker,
 ) -> Routes {
-    let bytes_max = limits::MESSAGE_BYTES_MAX;
+    let request_bytes = settings.request_bytes_max.min(limits::REQUEST_BYTES_CEILING);
+    let bytes_max = request_bytes + limits::MESSAGE_OVERHEAD_BYTES;
     let guard = tokens.guard.clone();
-    let watch = Arc::new(watch::Watch::new(node.clone(), guard.clone(), ending.clone()));
+    let watch = watch::Watch::new(node.clone(), guard.clone(), ending.clone());
+    let watch = Arc::new(watch.with_progress_every(settings.watch_progress_every));
     tasks.spawn(watch.work());
     let lease = lease::Lease::new(node.clone(), guard.clone(), ending.clone(), &settings.leases);
     let lease = Arc::new(lease);
@@ -147,7 +157,11 @@ pub fn routes(
     let kv = kv::Kv {
         node: node.clone(),
         guard: guard.clone(),
-        txn_ops_max: settings.txn_ops_max,
+        limits: convert::request::Limits {
+            request_bytes,
+            txn_ops: settings.txn_ops_max,
+        },
+        responder: response::Responder::chunked(node.space().quota_bytes),
     };
     let contests = contest::Contests::new(
         // Their transactions are our own, and no limit of the operator's is to refuse them.
@@ -175,6 +189,8 @@ pub fn routes(
         .add_service(ElectionServer::new(election).max_decoding_message_size(bytes_max))
         .add_service(ClusterServer::new(cluster).max_decoding_message_size(bytes_max))
         .add_service(MaintenanceServer::new(maintenance).max_decoding_message_size(bytes_max));
-    let explained = MapResponseLayer::new(error::explained::<Body>);
+    let explained = MapResponseLayer::new(|response: http::Response<Body>| {
+        response::with_chunks(error::explained(response))
+    });
     Routes::from(routes.into_axum_router().layer(explained))
 }

@@ -5,10 +5,14 @@ use std::time::Duration;
 use quorate_replica::machine::KV_NESTING_MAX;
 use quorate_types::limits::COMMAND_BYTES_MAX;
 
-/// Largest request that writes, bytes, encoded.
+/// The default limit on a request that writes, bytes, encoded. [`crate::Settings`] can override it.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX;
-/// Largest message that is read at all, bytes. Between the two, a request is refused in etcd's own words.
-pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
+/// The highest value of that setting, and the highest that etcd recommends. It stays below the limits of the log and of peers.
+pub const REQUEST_BYTES_CEILING: usize = 10 << 20;
+/// A message may exceed the request limit by this much and still be read, so that it is rejected with etcd's own error.
+pub const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
+/// Largest message that is read by default, and the size at which a watch response is fragmented on request.
+pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + MESSAGE_OVERHEAD_BYTES;
 /// The default limit on each of a transaction's compares, success operations and failure operations. A nested
 /// transaction may use what the longest of the three lists leaves over. [`crate::Settings`] can override it.
 pub const TXN_OPS_MAX: usize = 128;
@@ -21,6 +25,27 @@ pub const HASHES_MAX: usize = 2;
 /// Snapshots that are sent at once; a further one is refused. Each holds on to a state of its moment, so a client that stops
 /// reading costs memory until it goes.
 pub const SNAPSHOTS_MAX: usize = 2;
+
+/// A read that visits more keys runs off the runtime's threads.
+pub const SHORT_READ_KEYS: usize = 2_048;
+/// A response up to this size needs no share of the response budget.
+pub const SMALL_RESPONSE_BYTES: usize = 128 * 1024;
+/// Responses up to this size have a budget of their own.
+pub const MEDIUM_RESPONSE_BYTES: usize = 4 << 20;
+/// The budget for medium responses in flight, and the smallest for large ones.
+pub const RESPONSE_BUDGET_BYTES_MIN: usize = 32 << 20;
+/// The largest budget for large responses in flight.
+pub const RESPONSE_BUDGET_BYTES_MAX: usize = 1 << 30;
+/// Largest response in one message, as in etcd. `RangeStream` has no limit.
+pub const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
+/// The longest wait for the response budget.
+pub const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// While others wait for the budget, a client must read its response at this rate.
+pub const RESPONSE_BYTES_PER_SECOND_MIN: usize = 1 << 20;
+/// It loses its response when it falls this far behind that rate.
+pub const RESPONSE_LAG_MAX: Duration = Duration::from_secs(5);
+/// A client that reads nothing for this long loses its response even if no other waits.
+pub const RESPONSE_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Passwords that are derived from at once; others wait. Each takes a processor for about a tenth of a second.
 pub const PASSWORDS_AT_ONCE: usize = 2;
@@ -62,7 +87,7 @@ pub const WATCH_QUEUE_BYTES: usize = 1 << 20;
 pub const WATCH_RESPONSE_REVISIONS: usize = 1_000;
 /// Bytes of keys and values above which such a response takes no further revision.
 pub const WATCH_RESPONSE_BYTES: usize = 1 << 20;
-/// Between two words on how far a watch is that has no events, for watches that want it; up to a tenth more by chance.
+/// The default interval of progress notifications for idle watches that ask for them; each stream adds up to a tenth at random.
 pub const WATCH_PROGRESS_EVERY: Duration = Duration::from_secs(600);
 
 /// Calls at one replica that wait for a lock or for leadership, or observe an election; a further one is refused as too many
@@ -77,6 +102,8 @@ mod tests {
     /// at most four around it.
     const NESTED_MESSAGES_MAX: usize = 100;
     const _: () = assert!(4 + 2 * TXN_DEPTH_MAX + 2 < NESTED_MESSAGES_MAX);
+    const _: () =
+        assert!(REQUEST_BYTES_CEILING + MESSAGE_OVERHEAD_BYTES < quorate_types::limits::PROPOSAL_BYTES_MAX);
     // Responses that were gathered stay below what is split.
     const _: () = assert!(WATCH_RESPONSE_BYTES < MESSAGE_BYTES_MAX);
 }

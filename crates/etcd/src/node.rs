@@ -18,7 +18,8 @@ use crate::error;
 
 /// See the module. Cheap to clone.
 pub trait Node: Clone + Send + Sync + 'static {
-    /// Proposes a command, wherever the leader is, and waits for what the cluster decides and until it can be read here.
+    /// Proposes a command, wherever the leader is, and waits for what the cluster decides and until it can be read here. A large
+    /// result comes without its rows; see [`Image::complete`].
     fn propose(
         &self,
         command: Command,
@@ -118,7 +119,7 @@ impl Stamp {
 
 impl Node for Replica {
     async fn propose(&self, command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
-        let (outcome, _) = self.propose_anywhere(command, deadline).await?;
+        let (outcome, _) = self.propose_anywhere_bounded(command, deadline).await?;
         Ok(outcome)
     }
 

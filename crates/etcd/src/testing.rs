@@ -19,8 +19,7 @@ use quorate_types::{ClusterId, Index, NodeId, Revision, Term};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::convert::request as convert;
-use crate::limits::TXN_OPS_MAX;
+use crate::convert::request::{self as convert, Limits};
 use crate::node::{Node, Stamp};
 
 pub(crate) use contest::Served;
@@ -91,12 +90,12 @@ pub(crate) fn is_absent(key: &str) -> Compare {
 
 /// The command of a write of one key.
 pub(crate) fn put_command(key: &str, value: &str) -> Command {
-    convert::put(put_request(key, value)).expect("a put")
+    convert::put(put_request(key, value), Limits::DEFAULT).expect("a put")
 }
 
 /// The command of a deletion.
 pub(crate) fn delete_command(key: &str, range_end: &str) -> Command {
-    convert::delete(delete_request(key, range_end)).expect("a deletion")
+    convert::delete(delete_request(key, range_end), Limits::DEFAULT).expect("a deletion")
 }
 
 /// The command of a transaction of these operations.
@@ -105,7 +104,7 @@ pub(crate) fn txn_command(success: Vec<RequestOp>) -> Command {
         success,
         ..TxnRequest::default()
     };
-    convert::txn(request, TXN_OPS_MAX).expect("a transaction")
+    convert::txn(request, Limits::DEFAULT).expect("a transaction")
 }
 
 /// A group of one, without a log.

@@ -61,7 +61,11 @@ pub(crate) struct Round {
 }
 
 /// Adds each round to `rounds` as it finishes.
-pub(crate) async fn run(options: &Options, directory: &Path, rounds: &mut Vec<Round>) -> Result<(), BenchError> {
+pub(crate) async fn run(
+    options: &Options,
+    directory: &Path,
+    rounds: &mut Vec<Round>,
+) -> Result<(), BenchError> {
     for &keys in &options.bulk {
         for round in 0..options.rounds as usize {
             let mut systems = options.systems();
@@ -93,8 +97,12 @@ async fn measure(system: &System, keys: usize) -> Result<Round, BenchError> {
     };
     let filler = client().await?;
     let fillers = (0..FILLERS).map(|number| fill(filler.clone(), number, keys));
-    try_join_all(fillers).await.map_err(|status| failed("fill", &status))?;
-    let (term, _) = count(client().await?).await.map_err(|status| failed("count", &status))?;
+    try_join_all(fillers)
+        .await
+        .map_err(|status| failed("fill", &status))?;
+    let (term, _) = count(client().await?)
+        .await
+        .map_err(|status| failed("count", &status))?;
 
     let mut listers = Vec::new();
     for _ in 0..LISTS {
@@ -106,16 +114,25 @@ async fn measure(system: &System, keys: usize) -> Result<Round, BenchError> {
     let freeing = FREEING_PER_KEY.mul_f64(keys as f64);
     let compaction = step(system, "compact", freeing, compact(client().await?)).await?;
 
-    let (last_term, left) = count(client().await?).await.map_err(|status| failed("count", &status))?;
+    let (last_term, left) = count(client().await?)
+        .await
+        .map_err(|status| failed("count", &status))?;
     if left != 0 {
-        return Err(BenchError::Broken(format!("{left} keys are left after the delete")));
+        return Err(BenchError::Broken(format!(
+            "{left} keys are left after the delete"
+        )));
     }
     Ok(Round {
         which: system.which,
         keys,
         steps: [lists, delete, compaction],
         elections: last_term - term,
-        peak_bytes: system.pids().into_iter().filter_map(peak_bytes).max().unwrap_or(0),
+        peak_bytes: system
+            .pids()
+            .into_iter()
+            .filter_map(peak_bytes)
+            .max()
+            .unwrap_or(0),
     })
 }
 

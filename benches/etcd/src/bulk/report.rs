@@ -10,7 +10,16 @@ use super::{Round, STEPS};
 use crate::figures::median;
 use crate::plan::Which;
 
-const HEAD: [&str; 8] = ["keys", "step", "system", "longest wait", "ratio", "took", "elections", "peak MB"];
+const HEAD: [&str; 8] = [
+    "keys",
+    "step",
+    "system",
+    "longest wait",
+    "ratio",
+    "took",
+    "elections",
+    "peak MB",
+];
 
 fn millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
@@ -19,8 +28,13 @@ fn millis(time: Duration) -> f64 {
 pub(crate) fn table(rounds: &[Round]) -> String {
     let mut rows = Vec::new();
     for keys in rounds.iter().map(|round| round.keys).collect::<BTreeSet<_>>() {
-        let of = |which| rounds.iter().filter(move |round| (round.keys, round.which) == (keys, which));
-        let middle = |which, figure: &dyn Fn(&Round) -> f64| median(&of(which).map(figure).collect::<Vec<_>>());
+        let of = |which| {
+            rounds
+                .iter()
+                .filter(move |round| (round.keys, round.which) == (keys, which))
+        };
+        let middle =
+            |which, figure: &dyn Fn(&Round) -> f64| median(&of(which).map(figure).collect::<Vec<_>>());
         for (step, name) in STEPS.into_iter().enumerate() {
             let wait = |which| middle(which, &|round| millis(round.steps[step].longest_wait));
             for which in [Which::Etcd, Which::Quorate] {
@@ -42,7 +56,8 @@ pub(crate) fn table(rounds: &[Round]) -> String {
             }
         }
     }
-    let title = "bulk work beside a small writer: medians in ms; elections and peak memory are of whole rounds";
+    let title =
+        "bulk work beside a small writer: medians in ms; elections and peak memory are of whole rounds";
     format!("{title}\n{}", aligned(&HEAD.map(str::to_owned), &rows))
 }
 
@@ -84,10 +99,23 @@ mod tests {
             peak_bytes: 5_000_000,
         };
         let quorate = [10, 900, 50].map(|wait| (Which::Quorate, wait));
-        let rounds: Vec<_> = quorate.into_iter().chain([(Which::Etcd, 200)]).map(round).collect();
+        let rounds: Vec<_> = quorate
+            .into_iter()
+            .chain([(Which::Etcd, 200)])
+            .map(round)
+            .collect();
         let table = table(&rounds);
-        let last: Vec<_> = table.trim_end().lines().last().expect("a row").split_whitespace().collect();
-        assert_eq!(last, ["10", "compaction", "quorate", "50", "0.25x", "1000", "3", "5"]);
+        let last: Vec<_> = table
+            .trim_end()
+            .lines()
+            .last()
+            .expect("a row")
+            .split_whitespace()
+            .collect();
+        assert_eq!(
+            last,
+            ["10", "compaction", "quorate", "50", "0.25x", "1000", "3", "5"]
+        );
         assert_eq!(json_rows(&rounds, &Value::Null).len(), 12);
     }
 }

@@ -38,7 +38,9 @@ impl Writer {
     /// Waits for the put in flight, and returns the longest wait.
     pub(super) async fn stop(self) -> Result<Duration, BenchError> {
         drop(self.stop);
-        self.thread.await.map_err(|error| BenchError::Broken(error.to_string()))?
+        self.thread
+            .await
+            .map_err(|error| BenchError::Broken(error.to_string()))?
     }
 }
 

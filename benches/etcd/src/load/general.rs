@@ -31,7 +31,10 @@ pub(super) fn callers(op: Op, channels: &[Channel], clients: usize) -> Vec<Gener
     let caller = |number| GeneralCaller {
         op,
         number,
-        clients: shares(channels, number, clients).into_iter().map(KvClient::new).collect(),
+        clients: shares(channels, number, clients)
+            .into_iter()
+            .map(KvClient::new)
+            .collect(),
         value: value.clone(),
     };
     (0..clients).map(caller).collect()
@@ -49,13 +52,24 @@ impl Caller for GeneralCaller {
         let member = turn % self.clients.len();
         let client = &mut self.clients[member];
         let is_right = match self.op {
-            Op::Put => client.put(put(key(number, turn), value)).await?.get_ref().header.is_some(),
+            Op::Put => client
+                .put(put(key(number, turn), value))
+                .await?
+                .get_ref()
+                .header
+                .is_some(),
             // Keys of their own, so that reads find values of the usual size.
             Op::PutLarge => {
                 let key = format!("bench/large/{number}").into();
                 client.put(put(key, value)).await?.get_ref().header.is_some()
             }
-            Op::Txn => client.txn(txn(key(number, turn), value)).await?.get_ref().succeeded,
+            Op::Txn => {
+                client
+                    .txn(txn(key(number, turn), value))
+                    .await?
+                    .get_ref()
+                    .succeeded
+            }
             Op::ReadTxn => {
                 let request = TxnRequest {
                     success: vec![operation(Request::RequestRange(get(key(number, turn), false)))],
@@ -66,7 +80,9 @@ impl Caller for GeneralCaller {
             Op::BatchTxn => {
                 let keys = (0..PUTS_PER_TXN).map(|index| key(number, turn * PUTS_PER_TXN + index));
                 let request = TxnRequest {
-                    success: keys.map(|key| operation(Request::RequestPut(put(key, value.clone())))).collect(),
+                    success: keys
+                        .map(|key| operation(Request::RequestPut(put(key, value.clone()))))
+                        .collect(),
                     ..TxnRequest::default()
                 };
                 client.txn(request).await?.get_ref().responses.len() == PUTS_PER_TXN
@@ -84,6 +100,8 @@ impl Caller for GeneralCaller {
                 client.range(request).await?.get_ref().kvs.len() == 1
             }
         };
-        is_right.then_some(()).ok_or_else(|| Status::internal("the response is wrong"))
+        is_right
+            .then_some(())
+            .ok_or_else(|| Status::internal("the response is wrong"))
     }
 }

@@ -49,7 +49,11 @@ pub(crate) struct Ground {
 
 impl Ground {
     /// Writes all keys, and grants leases when `cells` need them.
-    pub(crate) async fn prepare(system: &System, cells: &[Cell], is_general_client: bool) -> Result<Self, BenchError> {
+    pub(crate) async fn prepare(
+        system: &System,
+        cells: &[Cell],
+        is_general_client: bool,
+    ) -> Result<Self, BenchError> {
         let channels = connections(system, CONNECTIONS_MAX)?;
         keys::fill(&channels).await?;
         let leases = if cells.iter().any(|cell| cell.op == Op::KeepAlive) {
@@ -57,7 +61,10 @@ impl Ground {
         } else {
             Vec::new()
         };
-        Ok(Self { leases, is_general_client })
+        Ok(Self {
+            leases,
+            is_general_client,
+        })
     }
 
     /// One stretch.

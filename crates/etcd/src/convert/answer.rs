@@ -11,6 +11,7 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_api::mvccpb::KeyValue;
 use quorate_replica::machine::{KeyRow, KvRanged, KvReply, KvResult, KvResultKind, KvTxnResult};
+use quorate_types::Revision;
 
 use super::signed;
 use crate::node::Stamp;
@@ -54,7 +55,7 @@ pub(crate) fn compaction(header: ResponseHeader) -> CompactionResponse {
 }
 
 /// The result of a transaction of one operation.
-fn only(reply: KvReply) -> Option<KvResultKind> {
+pub(crate) fn only(reply: KvReply) -> Option<KvResultKind> {
     let [result]: [KvResult; 1] = reply.result.results.try_into().ok()?;
     Some(result.kind)
 }
@@ -82,11 +83,16 @@ fn txn_response(header: ResponseHeader, result: KvTxnResult) -> TxnResponse {
     }
 }
 
-fn op(result: KvResult) -> ResponseOp {
-    let header = ResponseHeader {
-        revision: signed(result.revision.0),
+/// The header of an operation within a transaction.
+pub(crate) fn op_header(revision: Revision) -> ResponseHeader {
+    ResponseHeader {
+        revision: signed(revision.0),
         ..ResponseHeader::default()
-    };
+    }
+}
+
+fn op(result: KvResult) -> ResponseOp {
+    let header = op_header(result.revision);
     let response = match result.kind {
         KvResultKind::Range(ranged) => Response::ResponseRange(range(header, ranged)),
         KvResultKind::Put { before } => Response::ResponsePut(put_response(header, before)),
@@ -119,7 +125,7 @@ mod tests {
 
     use bytes::Bytes;
     use quorate_replica::machine::Row;
-    use quorate_types::{ClusterId, NodeId, Revision, Term};
+    use quorate_types::{ClusterId, NodeId, Term};
 
     use super::*;
 

@@ -9,7 +9,22 @@ use quorate_api::etcdserverpb::{
 use quorate_replica::machine::{Command, KvDelete, KvOp, KvOrder, KvPut, KvRange, KvTarget, KvTxn};
 
 use super::{Invalid, compare, overlap, unsigned};
-use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX};
+use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX};
+
+/// The limits on a request that are settings.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) request_bytes: usize,
+    pub(crate) txn_ops: usize,
+}
+
+impl Limits {
+    /// etcd's defaults.
+    pub(crate) const DEFAULT: Self = Self {
+        request_bytes: REQUEST_BYTES_MAX,
+        txn_ops: TXN_OPS_MAX,
+    };
+}
 
 /// A read. Its size is bounded by that of a message alone, as in etcd: it enters no log.
 pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
@@ -56,24 +71,24 @@ fn bounds(min: i64, max: i64) -> (u64, u64) {
 }
 
 /// A write of one key.
-pub(crate) fn put(request: PutRequest) -> Result<Command, Invalid> {
+pub(crate) fn put(request: PutRequest, limits: Limits) -> Result<Command, Invalid> {
     check_put(&request)?;
-    check_size(&request)?;
+    check_size(&request, limits)?;
     Ok(alone(KvOp::Put(take_put(request))))
 }
 
 /// A deletion.
-pub(crate) fn delete(request: DeleteRangeRequest) -> Result<Command, Invalid> {
+pub(crate) fn delete(request: DeleteRangeRequest, limits: Limits) -> Result<Command, Invalid> {
     key_given(&request.key)?;
-    check_size(&request)?;
+    check_size(&request, limits)?;
     Ok(alone(KvOp::Delete(take_delete(request))))
 }
 
-/// A transaction of `ops_max` operations at most.
-pub(crate) fn txn(request: TxnRequest, ops_max: usize) -> Result<Command, Invalid> {
-    check_txn(&request, ops_max, TXN_DEPTH_MAX)?;
+/// A transaction.
+pub(crate) fn txn(request: TxnRequest, limits: Limits) -> Result<Command, Invalid> {
+    check_txn(&request, limits.txn_ops, TXN_DEPTH_MAX)?;
     overlap::check(&request)?;
-    check_size(&request)?;
+    check_size(&request, limits)?;
     Ok(Command::Kv(take_txn(request)?))
 }
 
@@ -84,7 +99,7 @@ pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
         && ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
-/// A compaction. Room is freed at once, so there is nothing more to wait for when it shall be physical.
+/// A compaction. The quota is released at once, so `physical` has nothing more to wait for.
 pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, Invalid> {
     match u64::try_from(request.revision) {
         Ok(revision) => Ok(Command::CompactKv { revision }),
@@ -151,9 +166,9 @@ fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(
     Ok(())
 }
 
-fn check_size(request: &impl Message) -> Result<(), Invalid> {
+fn check_size(request: &impl Message, limits: Limits) -> Result<(), Invalid> {
     match request.encoded_len() {
-        bytes if bytes > REQUEST_BYTES_MAX => Err(Invalid::TooLarge),
+        bytes if bytes > limits.request_bytes => Err(Invalid::TooLarge),
         _ => Ok(()),
     }
 }

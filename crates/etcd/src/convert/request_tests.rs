@@ -4,7 +4,6 @@ use bytes::Bytes;
 use quorate_api::etcdserverpb::Compare;
 
 use super::*;
-use crate::limits::TXN_OPS_MAX;
 use crate::testing::{
     bytes, delete, delete_request, get, get_request, is_absent, put, put_request, txn as nested,
 };
@@ -202,11 +201,11 @@ fn writes_are_checked_as_etcd_checks_them() {
 }
 
 fn put_command(request: PutRequest) -> Result<(), Invalid> {
-    super::put(request).map(drop)
+    super::put(request, Limits::DEFAULT).map(drop)
 }
 
 fn delete_command(key: &str, range_end: &str) -> Result<(), Invalid> {
-    super::delete(delete_request(key, range_end)).map(drop)
+    super::delete(delete_request(key, range_end), Limits::DEFAULT).map(drop)
 }
 
 #[test]
@@ -347,7 +346,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
         ),
     ];
     for (name, request, want) in cases {
-        assert_eq!(txn(request, TXN_OPS_MAX).map(drop), want, "{name}");
+        assert_eq!(txn(request, Limits::DEFAULT).map(drop), want, "{name}");
     }
 }
 
@@ -361,9 +360,9 @@ fn a_large_transaction_is_refused_for_its_size_last() {
         }
     };
     let apart = inside(vec![large("a"), large("b")], vec![]);
-    assert_eq!(txn(apart, TXN_OPS_MAX).map(drop), Err(Invalid::TooLarge));
+    assert_eq!(txn(apart, Limits::DEFAULT).map(drop), Err(Invalid::TooLarge));
     let twice = inside(vec![large("a"), large("a")], vec![]);
-    assert_eq!(txn(twice, TXN_OPS_MAX).map(drop), Err(Invalid::DuplicateKey));
+    assert_eq!(txn(twice, Limits::DEFAULT).map(drop), Err(Invalid::DuplicateKey));
 }
 
 #[test]
@@ -403,7 +402,7 @@ fn a_command_says_what_the_request_says() {
         ignore_value: true,
         ignore_lease: false,
     };
-    assert_eq!(super::put(request), Ok(alone(KvOp::Put(put))));
+    assert_eq!(super::put(request, Limits::DEFAULT), Ok(alone(KvOp::Put(put))));
     let mut request = delete_request("a", "b");
     request.prev_kv = true;
     let delete = KvDelete {
@@ -411,13 +410,16 @@ fn a_command_says_what_the_request_says() {
         range_end: bytes("b"),
         prev_kv: true,
     };
-    assert_eq!(super::delete(request), Ok(alone(KvOp::Delete(delete))));
+    assert_eq!(
+        super::delete(request, Limits::DEFAULT),
+        Ok(alone(KvOp::Delete(delete)))
+    );
     let request = TxnRequest {
         compare: vec![is_absent("c")],
         success: vec![get("g")],
         failure: vec![nested(&[], vec![], vec![])],
     };
-    let Ok(Command::Kv(taken)) = txn(request, TXN_OPS_MAX) else {
+    let Ok(Command::Kv(taken)) = txn(request, Limits::DEFAULT) else {
         panic!("a good transaction");
     };
     assert_eq!(taken.compares.len(), 1);

@@ -69,6 +69,13 @@ impl<N: Node> Watch<N> {
         }
     }
 
+    /// Sets the interval of progress notifications. As in etcd, it is at least 100 ms.
+    pub(crate) fn with_progress_every(mut self, interval: Duration) -> Self {
+        // A year is as good as never, and cannot overflow the clock.
+        self.progress_every = interval.clamp(Duration::from_millis(100), Duration::from_secs(365 * 86_400));
+        self
+    }
+
     /// What must run for as long as there are streams; it ends with them.
     pub(crate) fn work(&self) -> impl Future<Output = ()> + Send + use<N> {
         let (node, hub, ending) = (self.node.clone(), Arc::clone(&self.hub), self.ending.clone());

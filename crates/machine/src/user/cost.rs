@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::User;
 use super::range::{fetched_max, is_wanted};
+use super::{User, bounds};
 use crate::domain::kv::{KvOp, KvRange, KvTxn};
 
 /// An upper bound on the size of a result.
@@ -32,12 +32,14 @@ impl KvCost {
 }
 
 impl User {
-    /// Takes the keys that `range` visits from `keys_left`. `None` if they are more, or cannot be counted quickly.
+    /// Takes the keys that `range` visits from `keys_left`. `None` if they are more.
     pub(crate) fn visit_range(&self, range: &KvRange, keys_left: usize) -> Option<usize> {
-        // A read of the past also steps over keys that were deleted, or created later.
         let is_past = range.revision != 0 && range.revision < self.revision().0;
         if is_past && !range.range_end.is_empty() {
-            return None;
+            // It also steps over keys that were deleted, or created later. There are no more keys than versions.
+            let covered = bounds(&range.key, &range.range_end).into_iter();
+            let versions = covered.flat_map(|covered| self.versions.between(covered));
+            return keys_left.checked_sub(versions.take(keys_left.saturating_add(1)).count());
         }
         self.visit(&range.key, &range.range_end, keys_left)
     }

@@ -270,7 +270,11 @@ fn the_cost_of_a_range_is_known_before_it_is_read() {
         (user.visit_range(&all(), 3), user.visit_range(&all(), 1)),
         (Some(1), None)
     );
-    assert_eq!(user.visit_range(&KvRange { revision: 5, ..all() }, 100), None);
+    let past = KvRange { revision: 5, ..all() };
+    assert_eq!(
+        (user.visit_range(&past, 6), user.visit_range(&past, 5)),
+        (Some(0), None)
+    );
 }
 
 #[test]

@@ -101,6 +101,21 @@ impl Versions {
         }
     }
 
+    /// All versions between two keys. The first key is always included.
+    pub(super) fn between<'a>(
+        &'a self,
+        (from, to): (Bound<&'a [u8]>, Bound<&'a [u8]>),
+    ) -> impl Iterator<Item = &'a Version> + use<'a> {
+        let from = from.map(|key| Version {
+            key: Bytes::copy_from_slice(key),
+            revision: 0,
+        });
+        let versions = self.by_key.range((from, Bound::Unbounded));
+        versions
+            .map(|(version, _)| version)
+            .take_while(move |version| is_before(&version.key, to))
+    }
+
     /// The rows between two keys as they stood at `revision`, ascending.
     pub(super) fn standing<'a>(
         &'a self,
@@ -118,12 +133,7 @@ impl Versions {
         std::iter::from_fn(move || {
             loop {
                 let (first, _) = self.by_key.range((next.clone(), Bound::Unbounded)).next()?;
-                let within = match to {
-                    Bound::Included(last) => first.key[..] <= *last,
-                    Bound::Excluded(end) => first.key[..] < *end,
-                    Bound::Unbounded => true,
-                };
-                if !within {
+                if !is_before(&first.key, to) {
                     return None;
                 }
                 next = Bound::Excluded(at(&first.key, u64::MAX));
@@ -134,6 +144,14 @@ impl Versions {
                 }
             }
         })
+    }
+}
+
+fn is_before(key: &[u8], end: Bound<&[u8]>) -> bool {
+    match end {
+        Bound::Included(last) => key <= last,
+        Bound::Excluded(end) => key < end,
+        Bound::Unbounded => true,
     }
 }
 

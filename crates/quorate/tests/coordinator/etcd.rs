@@ -163,3 +163,43 @@ async fn errors_are_told_in_etcds_words_on_the_wire() {
     assert_eq!((deleted.deleted, deleted.prev_kvs.len()), (1, 1));
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_responses_arrive_whole_at_every_replica() {
+    let cluster = Cluster::start(3).await;
+    let all = || RangeRequest {
+        range_end: "l".into(),
+        ..get("k")
+    };
+    for client in clients(&cluster, 3) {
+        let mut client = client.max_decoding_message_size(usize::MAX);
+        for number in 0..6 {
+            soon(client.put(put(&format!("k{number}"), vec![number; 900_000])))
+                .await
+                .unwrap();
+        }
+        let listed = soon(client.range(all())).await.unwrap().into_inner();
+        let values = listed.kvs.iter().map(|kv| &kv.value[..]);
+        assert!(values.eq((0..6).map(|number| vec![number; 900_000])));
+
+        let mut stream = soon(client.range_stream(all())).await.unwrap().into_inner();
+        let mut parts = Vec::new();
+        while let Some(message) = soon(stream.message()).await.unwrap() {
+            parts.push(message.range_response.unwrap());
+        }
+        assert_eq!(
+            (parts.len(), parts[5].count, parts[5].header),
+            (6, 6, listed.header)
+        );
+        assert!(parts.iter().flat_map(|part| &part.kvs).eq(&listed.kvs));
+
+        let delete = DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            prev_kv: true,
+        };
+        let deleted = soon(client.delete_range(delete)).await.unwrap().into_inner();
+        assert!(deleted.prev_kvs == listed.kvs);
+    }
+    cluster.stop().await;
+}

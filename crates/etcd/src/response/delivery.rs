@@ -1,0 +1,97 @@
+//! Hands the pieces of a response to the connection as fast as the client reads them.
+//!
+//! The connection does not poll a response whose client has stopped reading. So a task holds the rows and the reservation, and
+//! gives both up when the client is too slow.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::Stream;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+use super::blocking;
+use super::budget::Reservation;
+use crate::limits::{RESPONSE_BYTES_PER_SECOND_MIN, RESPONSE_IDLE_MAX, RESPONSE_LAG_MAX};
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// The pieces of a response. Ends with an error if the client was too slow.
+pub(crate) struct Delivery<T> {
+    /// `None` follows the last piece.
+    pieces: mpsc::Receiver<Option<T>>,
+    is_over: bool,
+}
+
+impl<T: Send + 'static> Delivery<T> {
+    /// Each piece comes with its size in bytes.
+    pub(super) fn start(
+        mut pieces: impl Iterator<Item = (usize, T)> + Send + 'static,
+        reservation: Option<Reservation>,
+    ) -> Self {
+        let (sender, receiver) = mpsc::channel(2);
+        tokio::spawn(async move {
+            let mut reservation = reservation;
+            if deliver(&mut pieces, &mut reservation, sender).await.is_none() {
+                // There may be millions of rows left.
+                blocking(|| drop(pieces));
+            }
+        });
+        Self {
+            pieces: receiver,
+            is_over: false,
+        }
+    }
+}
+
+/// `None` if the client has left or is too slow.
+async fn deliver<T>(
+    pieces: &mut impl Iterator<Item = (usize, T)>,
+    reservation: &mut Option<Reservation>,
+    sender: mpsc::Sender<Option<T>>,
+) -> Option<()> {
+    let mut last_read = Instant::now();
+    // Each piece that the client reads moves this on by the time that it would take at the lowest rate.
+    let mut due = last_read + RESPONSE_LAG_MAX;
+    loop {
+        let slot = timeout(CHECK_EVERY, sender.reserve()).await;
+        let now = Instant::now();
+        let delays_others = now > due && reservation.as_ref().is_some_and(Reservation::has_waiters);
+        if delays_others || now > last_read + RESPONSE_IDLE_MAX {
+            tracing::warn!("cancelled a large response because its client reads too slowly");
+            return None;
+        }
+        let Ok(slot) = slot else {
+            continue;
+        };
+        let (bytes, piece) = pieces.next().unzip();
+        slot.ok()?.send(piece);
+        let Some(bytes) = bytes else {
+            return Some(());
+        };
+        if let Some(reservation) = reservation {
+            reservation.release(bytes);
+        }
+        let earned = Duration::from_secs_f64(bytes as f64 / RESPONSE_BYTES_PER_SECOND_MIN as f64);
+        (last_read, due) = (now, (due.max(now) + earned).min(now + RESPONSE_LAG_MAX));
+    }
+}
+
+pub(super) fn client_too_slow() -> Status {
+    Status::resource_exhausted("etcdserver: the client reads the response too slowly")
+}
+
+impl<T> Stream for Delivery<T> {
+    type Item = Result<T, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.is_over {
+            return Poll::Ready(None);
+        }
+        let piece = ready!(self.pieces.poll_recv(context));
+        self.is_over = !matches!(piece, Some(Some(_)));
+        Poll::Ready(piece.ok_or_else(client_too_slow).transpose())
+    }
+}

@@ -1,0 +1,229 @@
+//! Large responses of the KV service.
+//!
+//! A read that visits many keys runs off the runtime's threads. It first finds the size of its result and reserves that in the
+//! [budget]. The result only refers to the rows of the state, and is [encoded](encode) a chunk at a time while the client
+//! [reads](delivery) it. Small reads take part in none of this.
+
+mod budget;
+mod delivery;
+mod encode;
+
+use std::num::NonZero;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use axum::body::Body;
+use bytes::Bytes;
+use quorate_api::ChunkedBody;
+use quorate_api::etcdserverpb::{RangeStreamResponse, ResponseHeader};
+use quorate_replica::machine::{Image, KeyRow, KvCost, KvRanged, KvReply, KvResultKind, KvTxnResult};
+use quorate_types::Revision;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Response, Status};
+
+use crate::error;
+use crate::limits::{RESPONSE_BUDGET_BYTES_MIN, RESPONSE_BYTES_MAX, SMALL_RESPONSE_BYTES};
+use budget::{Budget, Reservation};
+pub(crate) use delivery::Delivery;
+pub(crate) use encode::Encoded;
+
+/// Memory for each row of a result beside its key and value, which it shares with the state.
+const ROW_BYTES: usize = 128;
+
+/// Builds and sends the responses of one replica.
+pub(crate) struct Responder {
+    budget: Budget,
+    /// Long scans that run at once.
+    scans: Semaphore,
+    /// Off for callers within the process, who need whole messages.
+    is_chunked: bool,
+}
+
+/// A result, and its share of the budget if that was reserved in advance.
+pub(crate) struct Built<T> {
+    result: T,
+    reservation: Option<Reservation>,
+}
+
+impl<T> Built<T> {
+    /// A result that took little time and memory to build.
+    pub(crate) fn short(result: T) -> Self {
+        Self {
+            result,
+            reservation: None,
+        }
+    }
+}
+
+impl Responder {
+    /// For a service whose responses pass through [`with_chunks`].
+    pub(crate) fn chunked(quota_bytes: u64) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Self {
+            budget: Budget::for_quota(quota_bytes),
+            scans: Semaphore::new(cores.max(2)),
+            is_chunked: true,
+        }
+    }
+
+    /// For a service that is called directly.
+    pub(crate) fn whole() -> Self {
+        Self {
+            is_chunked: false,
+            ..Self::chunked(0)
+        }
+    }
+
+    /// Waits until a result of this `cost` fits the budget, and then builds it. Both functions may take long.
+    pub(crate) async fn build<T>(
+        &self,
+        image: Image,
+        deadline: Instant,
+        cost: impl FnOnce(&Image) -> KvCost,
+        read: impl FnOnce(&Image) -> Result<T, Status>,
+    ) -> Result<Built<T>, Status> {
+        let cost = self.scan(deadline, || cost(&image)).await?;
+        // One range always passes, because a version takes over three times `ROW_BYTES` of the quota.
+        let row_bytes = cost.rows.saturating_mul(ROW_BYTES);
+        if row_bytes > RESPONSE_BUDGET_BYTES_MIN && row_bytes as u64 > image.kv_bytes() / 3 {
+            return Err(too_large());
+        }
+        let reservation = self.budget.reserve(row_bytes + cost.bytes, deadline).await?;
+        // The image is dropped there too: the last holder of an old one frees all that has changed since.
+        let result = self.scan(deadline, move || read(&image)).await??;
+        Ok(Built { result, reservation })
+    }
+
+    async fn scan<T>(&self, deadline: Instant, work: impl FnOnce() -> T) -> Result<T, Status> {
+        let Ok(Ok(_permit)) = timeout_at(deadline, self.scans.acquire()).await else {
+            return Err(error::too_many_requests());
+        };
+        Ok(blocking(work))
+    }
+
+    /// The response of a unary call: a `whole` message if it is small, and otherwise a placeholder for the `encoded` one.
+    pub(crate) async fn respond<T: Rows, M: Default>(
+        &self,
+        Built { result, reservation }: Built<T>,
+        deadline: Instant,
+        whole: impl FnOnce(T) -> Option<M>,
+        encoded: impl FnOnce(T) -> Option<Encoded>,
+    ) -> Result<Response<M>, Status> {
+        if !self.is_chunked || result.fit_into(SMALL_RESPONSE_BYTES).is_some() {
+            return whole(result).map(Response::new).ok_or_else(error::unexpected);
+        }
+        let encoded = blocking(|| match encoded(result) {
+            Some(encoded) if encoded.bytes() > RESPONSE_BYTES_MAX => Err(too_large()),
+            encoded => encoded.ok_or_else(error::unexpected),
+        })?;
+        let reservation = match reservation {
+            None => self.budget.reserve(encoded.bytes(), deadline).await?,
+            reserved => reserved,
+        };
+        let chunks = encoded.into_chunks().map(|chunk| (chunk.len(), chunk));
+        let delivery = Delivery::start(chunks, reservation);
+        let mut response = Response::new(M::default());
+        response
+            .extensions_mut()
+            .insert(Chunks(Arc::new(Mutex::new(Some(delivery)))));
+        Ok(response)
+    }
+
+    /// The messages of `RangeStream`.
+    pub(crate) async fn stream(
+        &self,
+        Built { result, reservation }: Built<KvRanged>,
+        header: ResponseHeader,
+        deadline: Instant,
+    ) -> Result<Delivery<RangeStreamResponse>, Status> {
+        let reservation = match reservation {
+            None => {
+                self.budget
+                    .reserve(result.rows.iter().map(row_bytes).sum(), deadline)
+                    .await?
+            }
+            reserved => reserved,
+        };
+        Ok(Delivery::start(encode::range_stream(header, result), reservation))
+    }
+}
+
+fn too_large() -> Status {
+    Status::resource_exhausted("etcdserver: response is too large; read fewer keys in each request")
+}
+
+/// The rows of a write's response cannot be sent. Clients do not retry this code, so the write is not repeated.
+pub(crate) fn applied_without_response(revision: Revision, cause: &Status) -> Status {
+    let cause = cause.message().trim_start_matches("etcdserver: ");
+    Status::unknown(format!(
+        "etcdserver: the request was applied at revision {revision}, but its response cannot be sent: {cause}"
+    ))
+}
+
+/// Runs long work after moving the other tasks of this thread to another one, if the runtime has one.
+fn blocking<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => block_in_place(work),
+        _ => work(),
+    }
+}
+
+/// The real body of a response. tonic encodes a unary response in one piece, so this goes past it as an extension.
+#[derive(Clone)]
+struct Chunks(Arc<Mutex<Option<Delivery<Bytes>>>>);
+
+/// Replaces the placeholder of a large response.
+pub(crate) fn with_chunks(mut response: http::Response<Body>) -> http::Response<Body> {
+    let chunks = response.extensions_mut().remove::<Chunks>();
+    match chunks.and_then(|chunks| chunks.0.lock().unwrap_or_else(PoisonError::into_inner).take()) {
+        Some(delivery) => response.map(|_| Body::new(ChunkedBody::new(delivery))),
+        None => response,
+    }
+}
+
+/// A result that holds rows.
+pub(crate) trait Rows {
+    /// What its rows leave of `bytes`. Stops at the first one that does not fit.
+    fn fit_into(&self, bytes: usize) -> Option<usize>;
+}
+
+fn row_bytes(row: &KeyRow) -> usize {
+    ROW_BYTES + row.key.len() + row.row.value.len()
+}
+
+impl Rows for [KeyRow] {
+    fn fit_into(&self, bytes: usize) -> Option<usize> {
+        self.iter()
+            .try_fold(bytes, |left, row| left.checked_sub(row_bytes(row)))
+    }
+}
+
+impl Rows for KvRanged {
+    fn fit_into(&self, bytes: usize) -> Option<usize> {
+        self.rows.fit_into(bytes)
+    }
+}
+
+impl Rows for KvTxnResult {
+    fn fit_into(&self, bytes: usize) -> Option<usize> {
+        self.results
+            .iter()
+            .try_fold(bytes, |left, result| match &result.kind {
+                KvResultKind::Range(ranged) => ranged.fit_into(left),
+                KvResultKind::Put { before } => before.as_slice().fit_into(left),
+                KvResultKind::Delete { before, .. } => before.fit_into(left),
+                KvResultKind::Txn(nested) => nested.fit_into(left),
+            })
+    }
+}
+
+impl Rows for KvReply {
+    fn fit_into(&self, bytes: usize) -> Option<usize> {
+        self.result.fit_into(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests;
