@@ -1,75 +1,57 @@
-//! One running member of a Quorate group: consensus, failover, proposals, reads, watches, the leader's duties.
+//! One running member of a Quorate cluster.
 //!
-//! Promises, through a few verbs on [`Replica`]:
+//! - [`Replica::propose`] returns after a majority has the command on disk. A command is executed at most once for each
+//!   request id. If there is no result, [`Unavailable`] tells whether the command may have been executed.
+//! - [`Replica::read`] returns a state with every write that was acknowledged before the call.
+//! - [`Replica::propose_anywhere`], [`Replica::read_anywhere`] and [`Replica::change_members_anywhere`] also work on a
+//!   follower, which forwards them to the leader.
+//! - [`Replica::watch`] delivers every change once and in order, and can be resumed on any replica.
+//! - [`Replica::leadership`] tells who leads.
 //!
-//! - [`Replica::propose`]: an accepted command is on the disks of a majority before the answer, and is executed once for
-//!   each request id; when no answer can be given, [`Unavailable`] says whether the command can have been executed.
-//! - [`Replica::read`]: a state that includes everything acknowledged anywhere before the call. [`Replica::read_stale`]
-//!   is another method with another name.
-//! - [`Replica::propose_anywhere`] and [`Replica::read_anywhere`]: the same at any replica, forwarded to the leader; so are
-//!   changes of members by [`Replica::change_members_anywhere`].
-//! - [`Replica::watch`]: every accepted change, once, in order, resumable on any replica.
-//! - [`Replica::leadership`]: who leads. When a leader's process dies, another leads within milliseconds; see
-//!   docs/safety.md for how, and for why that cannot cost data.
+//! A replica is given its sockets, clock and store, so that several can run in one process or in a simulation.
 //!
-//! Left out on purpose: the public gRPC interface (`quorate-server`), what commands mean (`quorate-machine`), and files
-//! (`quorate-store`). A replica is handed its sockets, its clock and its store, so that several run in one process and a
-//! whole group runs in a simulation.
+//! # Layers
+//!
+//! From the lowest to the highest. A module imports only from those before it, which `tests/layers` checks.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `base` | Configuration, errors, metrics and other plain types |
+//! | `state` | The applied state and its watchers |
+//! | `consensus` | openraft, the peer transport, liveness, failover and the membership rules |
+//! | `requests` | The proposer, batching, ReadIndex and forwarding |
+//! | `services` | The leader's services: leases, timestamps, ids, members, planning and compaction |
+//! | `backup`, `recover` | Backup files, and recovery from a lost quorum |
+//! | `replica` | [`Replica`] itself: startup, the peer server and the status |
 
-mod auth;
 mod backup;
-mod barrier;
-mod config;
-mod contact;
-mod digests;
-mod distance;
-mod duties;
-mod ending;
-mod failover;
-mod fault;
-mod formation;
-mod forward;
-mod group;
-mod ids;
-mod leadership;
-mod liveness;
-mod membership;
-mod metrics;
-mod peer;
-mod profile;
-mod proposer;
-mod published;
-mod raft;
+mod base;
+mod consensus;
 mod recover;
 mod replica;
-mod room;
-mod rounds;
-mod space;
-mod start;
-mod status;
-mod unavailable;
-mod vouch;
-mod watch;
+mod requests;
+mod services;
+mod state;
 
 pub use quorate_machine as machine;
 pub use quorate_planner as planner;
 
 pub use backup::{Backup, BackupContents, BackupError, Restored, SealedBackup, inspect, restore};
-pub use config::{AutoCompaction, ConfigError, Listed, Listeners, ReplicaConfig, Surroundings};
-pub use duties::kv_leases::{KeeperNews, KeeperNewsKind, KvLeaseTime};
-pub use duties::sessions::{Grant, Sessions};
-pub use duties::timestamps::{ClockApart, NoTimestamps};
-pub use failover::timeline::Step;
-pub use failover::transfer::TransferError;
-pub use fault::{Fault, chain};
-pub use leadership::{ChangeReason, Leader, LeaderChange, Leadership};
-pub use membership::{MemberChange, MemberError, Relocation};
-pub use profile::{Profile, Timing, UnknownProfile};
-pub use proposer::Decided;
-pub use raft::config::SnapshotEvery;
+pub use base::config::{
+    AutoCompaction, ConfigError, Listed, Listeners, ReplicaConfig, SnapshotEvery, Surroundings,
+};
+pub use base::decided::Decided;
+pub use base::fault::{Fault, chain};
+pub use base::leadership::{ChangeReason, Leader, LeaderChange, Leadership, Role, Step};
+pub use base::profile::{Profile, Timing, UnknownProfile};
+pub use base::unavailable::Unavailable;
+pub use consensus::failover::transfer::TransferError;
+pub use consensus::membership::{MemberChange, MemberError, Relocation};
 pub use recover::{RecoverError, Recovered, Recovery};
-pub use replica::{Replica, Stale};
-pub use space::KvSpace;
-pub use status::{PeerStatus, Readiness, Role, Status};
-pub use unavailable::Unavailable;
-pub use watch::{Cancelled, Watcher};
+pub use replica::handle::{Replica, Stale};
+pub use replica::status::{PeerStatus, Readiness, Status};
+pub use services::leases::kv::{KeeperNews, KeeperNewsKind, KvLeaseTime};
+pub use services::leases::sessions::{Grant, Sessions};
+pub use services::timestamps::{ClockApart, NoTimestamps};
+pub use state::quota::KvSpace;
+pub use state::watch::{Cancelled, Watcher};

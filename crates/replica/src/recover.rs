@@ -1,10 +1,10 @@
 //! When the quorum is lost for good: a new cluster of one, out of whatever a surviving replica has.
 //!
-//! Promises: every entry of the survivor's log counts, also those that are not known to be committed, because an
+//! Every entry of the survivor's log counts, also those that are not known to be committed, because an
 //! acknowledged one may be among them; what was there is kept beside it, and a crash in the middle leaves one or the other.
 //! The cluster gets another id, so that the old members are strangers: they can neither vote in it nor send it anything.
 //! The directory keeps its incarnation: whoever joins reads the log from its first entry, in which the survivor is a
-//! member with that one, and would turn away the same node with another. Left out on purpose: choosing the survivor with the longest log, which only an
+//! member with that one, and would turn away the same node with another. Not handled here: choosing the survivor with the longest log, which only an
 //! operator with all directories at hand can do.
 //!
 //! Why that is sound: to Raft it is a change of membership that the survivor wrote as the leader of a later term. What it
@@ -20,7 +20,7 @@ use quorate_store::{
 use quorate_types::{ClusterId, Index, Member, MemberName, Position, Term};
 
 use crate::backup::durable;
-use crate::config::Listed;
+use crate::base::config::Listed;
 
 /// A surviving replica's data directory, locked and ready to be recovered into a new cluster of one.
 #[derive(Debug)]
@@ -403,7 +403,7 @@ mod tests {
         let place = |name: &str| dir.path().join(name);
         let line = |path: &Path, name: &str| {
             let opened = Recovery::open(path, &MemberName::new(name).unwrap());
-            crate::fault::chain(&opened.expect_err("refused"))
+            crate::base::fault::chain(&opened.expect_err("refused"))
         };
         assert!(line(&place("none"), "b").contains("holds no replica data"));
         assert!(!place("none").exists(), "nothing is made");

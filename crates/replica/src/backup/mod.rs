@@ -4,7 +4,7 @@
 //! the records of `quorate-machine` (and their own checksum and the digest of the state), behind one record that names the
 //! cluster. So everything that reads a backup checks all of it, without a cluster.
 //!
-//! Promises: a backup holds everything that was acknowledged before it was asked for, as of one moment; a restored
+//! A backup holds everything that was acknowledged before it was asked for, as of one moment; a restored
 //! replica holds exactly that, under another cluster's id. Left out on purpose: schedules, copies elsewhere, encryption;
 //! a backup is a file.
 
@@ -28,7 +28,7 @@ pub use sealed::SealedBackup;
 
 pub(crate) use restore::durable;
 
-use crate::config::ConfigError;
+use crate::base::config::ConfigError;
 
 /// Why a backup cannot be read or restored.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! Who is who in a cluster that is restored: computed alike at every replica, from nothing but the file and the list.
 //!
-//! Promises: the same file, list and token give the same cluster id, node ids and incarnations, whatever the order of the
+//! The same file, list and token give the same cluster id, node ids and incarnations, whatever the order of the
 //! list; another file, list or token gives another cluster. Left out on purpose: randomness; the replicas have not met yet.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use quorate_types::{ClusterId, Incarnation, Member, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::BackupContents;
-use crate::config::Listed;
+use crate::base::config::Listed;
 
 /// A cluster to be.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! A new cluster out of a backup: one replica's data directory at a time.
 //!
-//! Promises: the directory appears as a whole or not at all, and holds exactly the backup's state. Its log begins after the
+//! The directory appears as a whole or not at all, and holds exactly the backup's state. Its log begins after the
 //! backup's last entry, its only snapshot is that entry's, and its members are those of the list, so that Raft finds what
 //! a replica finds that was sent a snapshot and restarted. Place and term go on from the backup's, because the digest of
 //! the state covers the place.
@@ -21,8 +21,7 @@ use tokio::sync::oneshot;
 use super::file::{self, inspect};
 use super::plan::{Plan, plan};
 use super::{BackupContents, BackupError};
-use crate::config::{Listed, ReplicaConfig};
-use crate::raft::config::SnapshotEvery;
+use crate::base::config::{Listed, ReplicaConfig, SnapshotEvery};
 
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]

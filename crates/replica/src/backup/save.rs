@@ -1,6 +1,6 @@
 //! Taking a backup: the state of one moment, turned into the bytes of a file as fast as they are taken.
 //!
-//! Promises: the state includes everything acknowledged anywhere before the call; writes go on meanwhile; no more than
+//! The state includes everything acknowledged anywhere before the call; writes go on meanwhile; no more than
 //! one chunk and one record are in memory beside the state, which is shared. Left out on purpose: where the bytes go.
 
 use bytes::Bytes;
@@ -10,10 +10,8 @@ use quorate_format::v1::{BackupHeader, SnapshotRecord};
 use quorate_machine::Image;
 use quorate_store::{SnapshotEncoder, SnapshotMeta, Store};
 use quorate_types::{ClusterId, Index, Position};
-use tokio::time::Instant;
 
-use crate::replica::Replica;
-use crate::unavailable::Unavailable;
+use crate::base::unavailable::Unavailable;
 
 /// Bytes of a chunk; the last one may be shorter.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
@@ -32,45 +30,6 @@ pub struct Backup {
     encoder: Option<SnapshotEncoder>,
     /// Encoded and not yet handed out.
     encoded: Vec<u8>,
-}
-
-impl Replica {
-    /// Takes a backup on the leader. It includes every write acknowledged before this call.
-    ///
-    /// # Errors
-    /// Same as [`Replica::read`].
-    pub async fn backup(&self, deadline: Instant) -> Result<Backup, Unavailable> {
-        self.backed_up(false, deadline).await
-    }
-
-    /// Like [`Replica::backup`], but on any replica: a follower first gets a read index from the leader.
-    ///
-    /// # Errors
-    /// Same as [`Replica::read_anywhere`].
-    pub async fn backup_anywhere(&self, deadline: Instant) -> Result<Backup, Unavailable> {
-        self.backed_up(true, deadline).await
-    }
-
-    async fn backed_up(&self, anywhere: bool, deadline: Instant) -> Result<Backup, Unavailable> {
-        let inner = self.inner();
-        loop {
-            let image = match anywhere {
-                true => self.read_anywhere(deadline).await?,
-                false => self.read(deadline).await?,
-            };
-            let group = inner.formed.group().ok_or(Unavailable::Stopped)?;
-            let index = image.position().ok_or(Unavailable::Stopped)?;
-            // None when a snapshot has taken the entry's place meanwhile: the next state's is there again.
-            if let Some(last) = position(&*inner.store, index).await? {
-                let meta = meta(&*inner.store, last);
-                let cluster = group.identity.cluster;
-                return Ok(Backup::new(cluster, &inner.config.version, meta, image));
-            }
-            if Instant::now() >= deadline {
-                return Err(Unavailable::TimedOut);
-            }
-        }
-    }
 }
 
 /// The position of an applied entry.
@@ -105,6 +64,18 @@ fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
 }
 
 impl Backup {
+    /// Starts a backup of `image`. `None` if a snapshot has replaced the image's log entry meanwhile: take a newer image.
+    pub(crate) async fn of(
+        image: Image,
+        cluster: ClusterId,
+        release: &str,
+        store: &dyn Store,
+    ) -> Result<Option<Self>, Unavailable> {
+        let index = image.position().ok_or(Unavailable::Stopped)?;
+        let last = position(store, index).await?;
+        Ok(last.map(|last| Self::new(cluster, release, meta(store, last), image)))
+    }
+
     pub(super) fn new(cluster: ClusterId, release: &str, meta: SnapshotMeta, image: Image) -> Self {
         let header = BackupHeader {
             cluster_id: Bytes::copy_from_slice(&cluster.to_bytes()),

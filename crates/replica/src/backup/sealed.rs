@@ -1,6 +1,6 @@
 //! A backup as etcd's clients save one: its size is known before it comes, and a SHA-256 of all of it comes last.
 //!
-//! Promises: the bytes before the sum are those of the [`Backup`], so that whatever reads a backup reads the file; see
+//! The bytes before the sum are those of the [`Backup`], so that whatever reads a backup reads the file; see
 //! `quorate_store::Trailer` for what follows them. Left out on purpose: etcd's own file format.
 
 use bytes::Bytes;

@@ -13,9 +13,9 @@ use tempfile::TempDir;
 
 use super::save::CHUNK_BYTES;
 use super::*;
-use crate::config::Listed;
-use crate::fault::chain;
-use crate::raft::state::meta;
+use crate::base::config::Listed;
+use crate::base::fault::chain;
+use crate::consensus::snapshot_meta as meta;
 
 fn at(index: u64) -> Position {
     Position {
@@ -258,7 +258,7 @@ async fn a_sealed_backup_is_the_same_backup_behind_which_a_sum_stands() {
         *flipped.last_mut().unwrap() ^= 1;
         assert!(inspected(&flipped).unwrap_err().contains("trailing bytes"));
     }
-    let room = Room::new();
+    let room = AdmissionControl::new();
     let restored = room.restore("plain", "a", "").await.unwrap();
     let sealed: Vec<Bytes> = taken().sealed().await.collect();
     fs::write(&room.file, sealed.concat()).unwrap();
@@ -266,12 +266,12 @@ async fn a_sealed_backup_is_the_same_backup_behind_which_a_sum_stands() {
     assert_eq!(again, restored, "into the same cluster");
 }
 
-struct Room {
+struct AdmissionControl {
     directory: TempDir,
     file: PathBuf,
 }
 
-impl Room {
+impl AdmissionControl {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("backup");
@@ -294,7 +294,7 @@ impl Room {
 
 #[tokio::test]
 async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
-    let room = Room::new();
+    let room = AdmissionControl::new();
     let mut seen = Vec::new();
     for (name, node) in [("a", 1), ("b", 2), ("c", 3)] {
         let restored = room.restore(name, name, "").await.unwrap();
@@ -333,7 +333,7 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
 
 #[tokio::test]
 async fn what_cannot_be_restored_leaves_nothing_behind() {
-    let room = Room::new();
+    let room = AdmissionControl::new();
     room.restore("taken", "a", "").await.unwrap();
     fs::write(room.directory.path().join("file"), b"mine").unwrap();
     let names = || {

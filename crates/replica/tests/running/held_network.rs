@@ -12,6 +12,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 const BUFFER_BYTES: usize = 64 * 1024;
+/// A write up to this size does not keep its connection from queueing the next one on a limited link.
+const SMALL_BYTES: usize = 4 * 1024;
 
 /// One direction of the connections that one host opened to another.
 #[derive(Debug, Clone, Copy)]
@@ -28,6 +30,17 @@ struct Uplink {
     host: usize,
     bytes_per_second: f64,
     busy_until: Instant,
+}
+
+impl Uplink {
+    /// When these bytes arrive, if `sender` uses this link.
+    fn enqueue(&mut self, sender: usize, bytes: usize) -> Option<Instant> {
+        (sender == self.host).then(|| {
+            let takes = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
+            self.busy_until = self.busy_until.max(Instant::now()) + takes;
+            self.busy_until
+        })
+    }
 }
 
 pub(crate) struct HeldNetwork {
@@ -96,33 +109,44 @@ async fn deliver(
     mut is_held: watch::Receiver<IsHeld>,
     uplink: Arc<Mutex<Option<Uplink>>>,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    loop {
-        let length = from.read(&mut buffer).await?;
-        let is_open = is_held.wait_for(|is_held| !is_held(flow)).await.is_ok();
-        if length == 0 || !is_open {
-            return to.shutdown().await;
+    let sender = if flow.is_response {
+        flow.callee
+    } else {
+        flow.caller
+    };
+    let (queue, mut queued) = mpsc::channel::<(Option<Instant>, Vec<u8>)>(16);
+    let send = async move {
+        let mut buffer = vec![0; BUFFER_BYTES];
+        loop {
+            let length = from.read(&mut buffer).await?;
+            let is_open = is_held.wait_for(|is_held| !is_held(flow)).await.is_ok();
+            if length == 0 || !is_open {
+                return io::Result::Ok(());
+            }
+            let arrival = uplink
+                .lock()
+                .unwrap()
+                .as_mut()
+                .and_then(|link| link.enqueue(sender, length));
+            queue
+                .send((arrival, buffer[..length].to_vec()))
+                .await
+                .map_err(io::Error::other)?;
+            if let Some(arrival) = arrival.filter(|_| length > SMALL_BYTES) {
+                sleep_until(arrival).await;
+            }
         }
-        let sender = if flow.is_response {
-            flow.callee
-        } else {
-            flow.caller
-        };
-        let arrival = uplink
-            .lock()
-            .unwrap()
-            .as_mut()
-            .filter(|link| link.host == sender)
-            .map(|link| {
-                let takes = Duration::from_secs_f64(length as f64 / link.bytes_per_second);
-                link.busy_until = link.busy_until.max(Instant::now()) + takes;
-                link.busy_until
-            });
-        if let Some(arrival) = arrival {
-            sleep_until(arrival).await;
+    };
+    let receive = async move {
+        while let Some((arrival, bytes)) = queued.recv().await {
+            if let Some(arrival) = arrival {
+                sleep_until(arrival).await;
+            }
+            to.write_all(&bytes).await?;
         }
-        to.write_all(&buffer[..length]).await?;
-    }
+        to.shutdown().await
+    };
+    tokio::try_join!(send, receive).map(drop)
 }
 
 struct Host {

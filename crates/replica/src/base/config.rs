@@ -1,0 +1,294 @@
+//! The configuration that a replica is started with.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_host::{Clock, Listener, Network};
+use quorate_types::limits::GROUP_SIZES;
+use quorate_types::{AddressError, MemberName, check_address};
+
+use super::profile::Profile;
+
+/// Who this replica is and whom it forms a group with.
+#[derive(Debug, Clone)]
+pub struct ReplicaConfig {
+    /// This replica's name; one of `listed`.
+    pub name: MemberName,
+    /// All replicas that form the group at first: one, three or five. The same list at each of them, in any order. Who
+    /// joins a running cluster lists itself and members of it.
+    pub listed: Vec<Listed>,
+    /// Never form a group, only join one. Such a list may have any length.
+    pub joins: bool,
+    /// Timeouts.
+    pub profile: Profile,
+    /// How often snapshots are taken.
+    pub snapshot: SnapshotEvery,
+    /// A session whose stream broke dies after this, unless its worker resumes it.
+    pub session_grace: Duration,
+    /// How much of etcd's history is kept; `None` for all of it, until somebody compacts.
+    pub compaction: Option<AutoCompaction>,
+    /// A lease of etcd's whose keeper's connection broke ends after this, while this replica leads; `None`: after its time to
+    /// live, as in etcd.
+    pub orphan_grace: Option<Duration>,
+    /// Clients' writes of etcd's keys are refused here from when these take so many bytes of memory, with their versions.
+    pub kv_quota_bytes: u64,
+    /// The version that status shows.
+    pub version: String,
+}
+
+/// How often to take snapshots, and how much of the log to keep for lagging followers.
+///
+/// Large entries are snapshotted and purged sooner: the log is also cut after every 64 MiB.
+///
+/// Keep `keep` small: a new leader bisects all retained entries to find what each follower lacks (openraft
+/// issue 2073).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotEvery {
+    /// The number of log entries between snapshots. If the last snapshot is larger than 1 MiB, the next one
+    /// also waits until the log has grown by that snapshot's size, or by 100,000 to 200,000 entries.
+    pub entries: u64,
+    /// The number of entries to keep in the log that the snapshot already covers.
+    pub keep: u64,
+}
+
+impl Default for SnapshotEvery {
+    fn default() -> Self {
+        Self {
+            entries: 20_000,
+            keep: 2_000,
+        }
+    }
+}
+
+/// How much history of etcd keys to keep. The leader compacts the rest automatically.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// Keeps the revisions that were overwritten or deleted within a time window, and slightly more.
+    Periodic {
+        /// The length of the window; at least one second.
+        retention: Duration,
+    },
+    /// Keeps a number of the newest revisions.
+    Revisions {
+        /// The number of revisions to keep.
+        keep: u64,
+    },
+}
+
+/// One entry in the configured list of replicas.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Listed {
+    /// The replica's name.
+    pub name: MemberName,
+    /// `host:port` at which other replicas reach it for Raft traffic.
+    pub peer_address: String,
+    /// `host:port` for liveness links, the connections by which other replicas detect that it crashed. If it
+    /// equals `peer_address`, both share one port.
+    pub liveness_address: String,
+    /// `host:port` for clients. When a replica starts, this may be empty for the others; they report it when the
+    /// cluster forms.
+    pub client_address: String,
+}
+
+/// The bound addresses. The liveness listener must be opened before anything else of the process and is closed last:
+/// its being closed is read as the process's death.
+pub struct Listeners {
+    /// Of the liveness links.
+    pub liveness: Listener,
+    /// Of the peer protocol.
+    pub peer: Listener,
+}
+
+/// The machine, real or simulated.
+#[derive(Clone)]
+pub struct Surroundings {
+    /// Where to dial.
+    pub network: Arc<dyn Network>,
+    /// The time of day.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Why a list of replicas is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigError {
+    /// The list does not have one, three or five replicas.
+    #[error(
+        "{0} replicas are listed; list 1, 3 or 5 (an even number tolerates no more failures than the odd one below)"
+    )]
+    GroupSize(usize),
+    /// A joining replica lists no other replica.
+    #[error(
+        "a joining replica needs a member to contact; list this replica and at least one member of the \
+         cluster"
+    )]
+    NobodyToJoin,
+    /// A name is listed twice.
+    #[error("the replica {0} is listed twice; names must differ")]
+    NameTwice(MemberName),
+    /// The replica itself is not listed.
+    #[error("this replica's name, {0}, is not in the list of replicas; add it or fix the name")]
+    NotListed(MemberName),
+    /// An address is malformed.
+    #[error("an address of replica {name} is malformed")]
+    Address {
+        /// The replica that the address belongs to.
+        name: MemberName,
+        /// What is wrong.
+        #[source]
+        cause: AddressError,
+    },
+    /// An address is listed twice.
+    #[error("the address {0} is listed twice; every listener needs its own")]
+    AddressTwice(String),
+}
+
+impl ReplicaConfig {
+    /// Checks the list and brings it into the order of names, which is the order of node ids.
+    ///
+    /// # Errors
+    /// [`ConfigError`] says what to change.
+    pub fn checked(self) -> Result<Self, ConfigError> {
+        self.check(false)
+    }
+
+    /// Like [`Self::checked`], but the client addresses of other replicas may be empty.
+    ///
+    /// # Errors
+    /// [`ConfigError`] says what to change.
+    pub fn checked_for_start(self) -> Result<Self, ConfigError> {
+        self.check(true)
+    }
+
+    fn check(mut self, can_ask_peers: bool) -> Result<Self, ConfigError> {
+        if self.joins && self.listed.len() < 2 {
+            return Err(ConfigError::NobodyToJoin);
+        }
+        if !self.joins && !GROUP_SIZES.contains(&self.listed.len()) {
+            return Err(ConfigError::GroupSize(self.listed.len()));
+        }
+        self.listed.sort_unstable();
+        if let Some(twice) = self.listed.windows(2).find(|pair| pair[0].name == pair[1].name) {
+            return Err(ConfigError::NameTwice(twice[0].name.clone()));
+        }
+        if !self.listed.iter().any(|listed| listed.name == self.name) {
+            return Err(ConfigError::NotListed(self.name));
+        }
+        let mut seen = BTreeSet::new();
+        for listed in &self.listed {
+            let mut addresses = vec![&listed.peer_address, &listed.liveness_address];
+            addresses.dedup();
+            if !(can_ask_peers && listed.client_address.is_empty() && listed.name != self.name) {
+                addresses.push(&listed.client_address);
+            }
+            for address in addresses {
+                check_address(address).map_err(|cause| ConfigError::Address {
+                    name: listed.name.clone(),
+                    cause,
+                })?;
+                if !seen.insert(address) {
+                    return Err(ConfigError::AddressTwice(address.clone()));
+                }
+            }
+        }
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(name: &str) -> MemberName {
+        MemberName::new(name).expect("a good name")
+    }
+
+    fn listed(who: &str) -> Listed {
+        Listed {
+            name: name(who),
+            peer_address: format!("{who}:2380"),
+            liveness_address: format!("{who}:2382"),
+            client_address: format!("{who}:2379"),
+        }
+    }
+
+    fn config(me: &str, group: &[&str]) -> ReplicaConfig {
+        ReplicaConfig {
+            name: name(me),
+            listed: group.iter().map(|who| listed(who)).collect(),
+            joins: false,
+            profile: Profile::Zone,
+            snapshot: SnapshotEvery::default(),
+            session_grace: Duration::from_secs(1),
+            compaction: None,
+            orphan_grace: None,
+            kv_quota_bytes: u64::MAX,
+            version: String::new(),
+        }
+    }
+
+    #[test]
+    fn lists_that_can_form_a_group() {
+        for group in [&["a"][..], &["c", "a", "b"], &["a", "b", "c", "d", "e"]] {
+            let checked = config("a", group).checked().expect("a good list");
+            assert!(checked.listed.is_sorted());
+        }
+        let joins = ReplicaConfig {
+            joins: true,
+            ..config("d", &["a", "b", "c", "d"])
+        };
+        assert!(joins.checked().is_ok());
+    }
+
+    #[test]
+    fn only_a_starting_replica_may_omit_client_addresses_and_not_its_own() {
+        let mut three = config("a", &["a", "b", "c"]);
+        three.listed[1].liveness_address = "b:2380".to_owned();
+        assert!(three.clone().checked().is_ok());
+        three.listed[1].client_address.clear();
+        assert!(three.clone().checked_for_start().is_ok());
+        assert!(three.clone().checked().is_err());
+        three.listed[0].client_address.clear();
+        assert!(three.checked_for_start().is_err());
+    }
+
+    #[test]
+    fn lists_that_cannot() {
+        let mut same_port = config("a", &["a", "b", "c"]);
+        same_port.listed[1].liveness_address = "a:2380".to_owned();
+        let mut no_port = config("a", &["a", "b", "c"]);
+        no_port.listed[2].client_address = "c".to_owned();
+        let cause = check_address("c").expect_err("no port");
+        let cases = [
+            (config("a", &[]), ConfigError::GroupSize(0)),
+            (config("a", &["a", "b"]), ConfigError::GroupSize(2)),
+            (
+                ReplicaConfig {
+                    joins: true,
+                    ..config("a", &["a"])
+                },
+                ConfigError::NobodyToJoin,
+            ),
+            (
+                ReplicaConfig {
+                    joins: true,
+                    ..config("x", &["a", "b"])
+                },
+                ConfigError::NotListed(name("x")),
+            ),
+            (config("a", &["a", "b", "b"]), ConfigError::NameTwice(name("b"))),
+            (config("x", &["a", "b", "c"]), ConfigError::NotListed(name("x"))),
+            (same_port, ConfigError::AddressTwice("a:2380".to_owned())),
+            (
+                no_port,
+                ConfigError::Address {
+                    name: name("c"),
+                    cause,
+                },
+            ),
+        ];
+        for (config, want) in cases {
+            assert_eq!(config.checked().map(|_| ()), Err(want));
+        }
+    }
+}

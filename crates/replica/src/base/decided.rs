@@ -1,0 +1,15 @@
+//! The result of a committed proposal.
+
+use quorate_machine::Outcome;
+use quorate_types::{Index, Revision};
+
+/// A proposal that was committed and applied.
+#[derive(Debug, Clone)]
+pub struct Decided {
+    /// The state machine's result.
+    pub outcome: Outcome,
+    /// The metadata's revision after it.
+    pub revision: Revision,
+    /// Where the command stands in the log: a replica that has applied this index shows its effect.
+    pub index: Index,
+}

@@ -1,0 +1,110 @@
+//! Fatal errors of this replica: a failed disk, a broken invariant or diverged state.
+//!
+//! The first fault is kept and reported. A replica with a fault takes no proposals and serves no reads. Its process
+//! should exit, so that its peers notice at once.
+
+use std::sync::Arc;
+
+use quorate_store::StoreError;
+use quorate_types::{Index, NodeId};
+use tokio::sync::watch;
+
+/// A fatal error that stops a replica, such as a disk failure or a diverged state.
+///
+/// After a fault the replica accepts no proposals and serves no reads. Its process should exit, so that its
+/// peers detect the failure immediately.
+#[derive(Debug, thiserror::Error)]
+pub enum Fault {
+    /// The store failed.
+    #[error("the store failed")]
+    Store(#[source] StoreError),
+    /// A committed entry cannot be applied.
+    #[error("the entry at index {index} cannot be applied")]
+    Machine {
+        /// The index of the entry.
+        index: Index,
+        /// The state machine's error.
+        #[source]
+        cause: quorate_machine::Fault,
+    },
+    /// A snapshot cannot be restored.
+    #[error("a snapshot cannot be restored: {why}")]
+    Snapshot {
+        /// The reason.
+        why: String,
+    },
+    /// This replica's state differs from that of a majority.
+    #[error(
+        "this replica's state differs from that of a majority at index {index}: its memory, disk or binary \
+         is faulty; wipe its data directory and let it join again"
+    )]
+    Diverged {
+        /// The log index at which the states were compared.
+        index: Index,
+    },
+    /// Raft stopped with a fatal error.
+    #[error("Raft stopped: {why}")]
+    Raft {
+        /// The error from openraft.
+        why: String,
+    },
+    /// This replica was removed from its cluster.
+    #[error(
+        "this replica (node {node}) was removed from its cluster, and node ids are never reused; leave it \
+         stopped, or delete its data directory to let it join as a new member"
+    )]
+    Removed {
+        /// The node id that it had.
+        node: NodeId,
+    },
+    /// The data directory belongs to another replica or another cluster.
+    #[error("{why}")]
+    Formation {
+        /// What is wrong and what to do.
+        why: String,
+    },
+}
+
+/// Where faults are raised and heard; cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Faults(watch::Sender<Option<Arc<Fault>>>);
+
+impl Faults {
+    pub(crate) fn new() -> Self {
+        Self(watch::Sender::new(None))
+    }
+
+    /// Raises `fault`, unless there is one already.
+    pub(crate) fn raise(&self, fault: Fault) {
+        self.0.send_if_modified(|first| {
+            let is_first = first.is_none();
+            if is_first {
+                *first = Some(Arc::new(fault));
+            }
+            is_first
+        });
+    }
+
+    /// Whether there is one.
+    pub(crate) fn is_raised(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    /// Tells of the first fault.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Arc<Fault>>> {
+        self.0.subscribe()
+    }
+}
+
+/// Formats an error and all its causes as one line.
+#[must_use]
+pub fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        text.push_str(": ");
+        text.push_str(&error.to_string());
+        cause = error.source();
+    }
+    text
+}

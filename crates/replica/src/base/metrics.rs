@@ -1,0 +1,288 @@
+//! The replica's Prometheus metrics.
+//!
+//! Names and labels are listed in docs/reference/metrics.md, and change only with a changelog entry. Gauges are computed
+//! from the status at each scrape.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+
+use super::decided::Decided;
+use super::leadership::ChangeReason;
+use super::unavailable::Unavailable;
+
+/// The counters of one replica.
+pub(crate) struct Metrics {
+    registry: Registry,
+    leader_changes: Family<ReasonLabel, Counter>,
+    proposals: Family<ResultLabel, Counter>,
+    proposal_seconds: Histogram,
+    orphans: OrphanCounters,
+    planning: PlanningMetrics,
+}
+
+/// What the planner does while this replica leads.
+#[derive(Debug, Clone)]
+pub(crate) struct PlanningMetrics {
+    seconds: Histogram,
+    moves: Counter,
+}
+
+impl PlanningMetrics {
+    /// One run, and how many works change hands by it.
+    pub(crate) fn planned(&self, took: Duration, moves: usize) {
+        self.seconds.observe(took.as_secs_f64());
+        self.moves.inc_by(moves as u64);
+    }
+}
+
+/// What became of leases whose keeper's connection broke.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct OrphanCounters {
+    revoked: Counter,
+    renewed: Counter,
+    spared: Counter,
+}
+
+impl OrphanCounters {
+    /// Revoked by this leader.
+    pub(crate) fn revoked(&self, leases: usize) {
+        self.revoked.inc_by(leases as u64);
+    }
+
+    /// There was a sign of life within the grace, at this leader.
+    pub(crate) fn renewed(&self, leases: usize) {
+        self.renewed.inc_by(leases as u64);
+    }
+
+    /// Their keepers broke in a burst at this replica, and nobody was told.
+    pub(crate) fn spared(&self, leases: usize) {
+        self.spared.inc_by(leases as u64);
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ReasonLabel {
+    reason: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ResultLabel {
+    result: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OutcomeLabel {
+    outcome: &'static str,
+}
+
+/// The results of proposals, as [`Metrics::proposed`] names them.
+const RESULTS: [&str; 6] = [
+    "accepted",
+    "refused",
+    "not_leader",
+    "outcome_unknown",
+    "limited",
+    "not_executed",
+];
+
+impl Metrics {
+    pub(crate) fn new() -> Self {
+        let mut registry = Registry::with_prefix("quorate");
+        let leader_changes = Family::default();
+        registry.register(
+            "leader_changes",
+            "Leader changes seen by this replica, by reason",
+            leader_changes.clone(),
+        );
+        for reason in [
+            ChangeReason::Formation,
+            ChangeReason::Crash,
+            ChangeReason::Timeout,
+            ChangeReason::Transfer,
+        ] {
+            // A series that exists from the start can be alerted on.
+            let _ = leader_changes.get_or_create(&ReasonLabel {
+                reason: reason.name(),
+            });
+        }
+        let proposals = Family::default();
+        registry.register(
+            "proposals",
+            "Commands submitted to this replica for proposal, by result",
+            proposals.clone(),
+        );
+        for result in RESULTS {
+            let _ = proposals.get_or_create(&ResultLabel { result });
+        }
+        // 100 microseconds to about 6.5 seconds.
+        let proposal_seconds = Histogram::new(exponential_buckets(0.000_1, 2.0, 17));
+        registry.register(
+            "proposal_seconds",
+            "Time from submitting a command to its result, on the replica that proposed it",
+            proposal_seconds.clone(),
+        );
+        registry.register(
+            "direct_answers",
+            "Deprecated and always 0",
+            Counter::<u64>::default(),
+        );
+        let family = Family::<OutcomeLabel, Counter>::default();
+        registry.register(
+            "lease_orphans",
+            "etcd leases whose holder's connection broke, by outcome",
+            family.clone(),
+        );
+        let orphans = |outcome| family.get_or_create_owned(&OutcomeLabel { outcome });
+        let orphans = OrphanCounters {
+            revoked: orphans("revoked"),
+            renewed: orphans("renewed"),
+            spared: orphans("spared"),
+        };
+        let planning = PlanningMetrics {
+            // 20 microseconds to about 0.6 seconds.
+            seconds: Histogram::new(exponential_buckets(0.000_02, 2.0, 16)),
+            moves: Counter::default(),
+        };
+        registry.register(
+            "planning_seconds",
+            "Duration of each planner run while this replica is the leader",
+            planning.seconds.clone(),
+        );
+        registry.register(
+            "planned_moves",
+            "Assignments moved between workers by this replica's planner",
+            planning.moves.clone(),
+        );
+        Self {
+            registry,
+            leader_changes,
+            proposals,
+            proposal_seconds,
+            orphans,
+            planning,
+        }
+    }
+
+    pub(crate) fn planning(&self) -> PlanningMetrics {
+        self.planning.clone()
+    }
+
+    pub(crate) fn orphans(&self) -> OrphanCounters {
+        self.orphans.clone()
+    }
+
+    pub(crate) fn leader_changed(&self, reason: ChangeReason) {
+        self.leader_changes
+            .get_or_create(&ReasonLabel {
+                reason: reason.name(),
+            })
+            .inc();
+    }
+
+    pub(crate) fn proposed(&self, took: Duration, outcome: &Result<Decided, Unavailable>) {
+        let result = match outcome {
+            Ok(Decided { outcome: Ok(_), .. }) => "accepted",
+            Ok(Decided { outcome: Err(_), .. }) => "refused",
+            Err(Unavailable::NotLeader { .. }) => "not_leader",
+            Err(Unavailable::OutcomeUnknown) => "outcome_unknown",
+            Err(Unavailable::Overloaded { .. } | Unavailable::TooLarge { .. }) => "limited",
+            Err(Unavailable::TimedOut | Unavailable::Stopped) => "not_executed",
+        };
+        self.proposals.get_or_create(&ResultLabel { result }).inc();
+        if outcome.is_ok() {
+            self.proposal_seconds.observe(took.as_secs_f64());
+        }
+    }
+
+    /// The counters as text, followed by `gauges`: (name, help, value, labels).
+    pub(crate) fn text(&self, gauges: &[Gauge]) -> String {
+        let mut text = String::new();
+        for gauge in gauges {
+            // Writing to a string cannot fail.
+            let _ = gauge.write(&mut text);
+        }
+        let _ = encode(&mut text, &self.registry);
+        text
+    }
+}
+
+/// A value that is read when it is asked for.
+pub(crate) struct Gauge {
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    /// (label, value of the metric); an empty label stands for none.
+    pub(crate) values: Vec<(String, f64)>,
+}
+
+impl Gauge {
+    pub(crate) fn one(name: &'static str, help: &'static str, value: f64) -> Self {
+        Self {
+            name,
+            help,
+            values: vec![(String::new(), value)],
+        }
+    }
+
+    fn write(&self, text: &mut String) -> std::fmt::Result {
+        writeln!(text, "# HELP quorate_{} {}.", self.name, self.help)?;
+        writeln!(text, "# TYPE quorate_{} gauge", self.name)?;
+        for (label, value) in &self.values {
+            if label.is_empty() {
+                writeln!(text, "quorate_{} {value}", self.name)?;
+            } else {
+                writeln!(text, "quorate_{}{{{label}}} {value}", self.name)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_has_the_documented_names() {
+        let metrics = Metrics::new();
+        metrics.leader_changed(ChangeReason::Crash);
+        metrics.proposed(Duration::from_millis(1), &Err(Unavailable::OutcomeUnknown));
+        metrics.orphans().revoked(2);
+        metrics.planning().planned(Duration::from_millis(1), 3);
+        let gauges = [
+            Gauge::one("term", "The highest term seen", 7.0),
+            Gauge {
+                name: "peer_linked",
+                help: "1 if the liveness link to the peer is up, otherwise 0",
+                values: vec![("peer=\"b\"".to_owned(), 1.0)],
+            },
+        ];
+        let text = metrics.text(&gauges);
+        for line in [
+            "quorate_leader_changes_total{reason=\"crash\"} 1",
+            "quorate_leader_changes_total{reason=\"transfer\"} 0",
+            "quorate_proposals_total{result=\"outcome_unknown\"} 1",
+            "quorate_proposals_total{result=\"accepted\"} 0",
+            "quorate_proposals_total{result=\"limited\"} 0",
+            "quorate_lease_orphans_total{outcome=\"revoked\"} 2",
+            "quorate_lease_orphans_total{outcome=\"renewed\"} 0",
+            "quorate_lease_orphans_total{outcome=\"spared\"} 0",
+            "quorate_planned_moves_total 3",
+            "quorate_planning_seconds_count 1",
+            "quorate_term 7",
+            "quorate_peer_linked{peer=\"b\"} 1",
+            "# EOF",
+        ] {
+            assert!(
+                text.lines().any(|have| have == line),
+                "{line} is missing in\n{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Compares state digests with the other replicas, and stops this one if it has diverged.
+//!
+//! Replicas that applied the same entries must have the same state; a bug or bad memory could break that silently. If a
+//! majority agrees on another digest at the same index, this replica stops. If no majority agrees, it logs an error and
+//! continues.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_types::{Index, Member, NodeId};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::transport::client::Peers;
+use super::transport::wire;
+use crate::base::fault::{Fault, Faults};
+use crate::state::digests::{Digest, Digests};
+
+/// Between two comparisons.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
+/// A peer that does not answer in time is not counted.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a comparison shows.
+#[derive(Debug, PartialEq, Eq)]
+enum Comparison {
+    Agreed,
+    /// A majority has another digest.
+    WeDiverged,
+    /// Somebody has another digest, and no majority agrees against us.
+    SomebodyDiverged,
+}
+
+/// Judges the digests of `others` (of a group of `members`) against `ours`.
+fn judge(ours: Digest, others: &[Digest], members: usize) -> Comparison {
+    let mut counts: BTreeMap<Digest, usize> = BTreeMap::new();
+    for digest in others {
+        *counts.entry(*digest).or_default() += 1;
+    }
+    counts.remove(&ours);
+    match counts.values().max() {
+        None => Comparison::Agreed,
+        Some(most) if *most > members / 2 => Comparison::WeDiverged,
+        Some(_) => Comparison::SomebodyDiverged,
+    }
+}
+
+/// Compares until `stop`.
+pub(crate) async fn compare(
+    me: NodeId,
+    digests: Arc<Digests>,
+    members: watch::Receiver<Vec<Member>>,
+    peers: Arc<Peers>,
+    faults: Faults,
+    stop: CancellationToken,
+) {
+    let mut compared = None;
+    loop {
+        tokio::select! {
+            () = sleep(COMPARE_INTERVAL) => {}
+            () = stop.cancelled() => return,
+        }
+        let Some((index, ours)) = digests.latest().filter(|latest| compared != Some(latest.0)) else {
+            continue;
+        };
+        let members = members.borrow().clone();
+        let mut others = Vec::new();
+        for member in members.iter().filter(|member| member.node != me) {
+            if let Some(digest) = ask(&peers, member, index).await {
+                others.push(digest);
+            }
+        }
+        match judge(ours, &others, members.len()) {
+            // Once all have answered, this index is done with.
+            Comparison::Agreed if others.len() + 1 == members.len() => compared = Some(index),
+            Comparison::Agreed => {}
+            Comparison::WeDiverged => faults.raise(Fault::Diverged { index }),
+            Comparison::SomebodyDiverged => tracing::error!(
+                index = index.0,
+                "replica states differ and no majority agrees; compare the digests in `quorate status`"
+            ),
+        }
+    }
+}
+
+async fn ask(peers: &Peers, member: &Member, index: Index) -> Option<Digest> {
+    let peer = peers.get(member).ok()?;
+    let mut client = peer.urgent();
+    let call = client.digest(peer.request(wire::DigestRequest { index: index.0 }));
+    let response = timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?;
+    Some(Digest::from_be_bytes(
+        response.into_inner().digest.as_ref().try_into().ok()?,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_wrong() {
+        let (a, b, c) = (1, 2, 3);
+        let cases: &[(&str, &[Digest], usize, Comparison)] = &[
+            ("nobody answers", &[], 3, Comparison::Agreed),
+            ("all agree", &[a, a], 3, Comparison::Agreed),
+            ("one other differs", &[a, b], 3, Comparison::SomebodyDiverged),
+            (
+                "one other differs, the third is silent",
+                &[b],
+                3,
+                Comparison::SomebodyDiverged,
+            ),
+            ("both others agree against us", &[b, b], 3, Comparison::WeDiverged),
+            ("everybody differs", &[b, c], 3, Comparison::SomebodyDiverged),
+            (
+                "two of five against us are no majority",
+                &[b, b, a, a],
+                5,
+                Comparison::SomebodyDiverged,
+            ),
+            (
+                "three of five against us",
+                &[b, b, b, a],
+                5,
+                Comparison::WeDiverged,
+            ),
+        ];
+        for (name, others, members, want) in cases {
+            assert_eq!(judge(a, others, *members), *want, "{name}");
+        }
+    }
+}

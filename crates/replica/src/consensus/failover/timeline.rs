@@ -1,0 +1,43 @@
+//! Records when each step of a failover first happened.
+//!
+//! Times are on the host's monotonic clock, so that `quorate bench failover` can combine those of several processes.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quorate_host::Clock;
+
+use crate::base::leadership::Step;
+
+/// The steps of the failover that is under way, or of the last one.
+pub(crate) struct Timeline {
+    clock: Arc<dyn Clock>,
+    steps: Mutex<Vec<(Step, u64)>>,
+}
+
+impl Timeline {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self {
+            clock,
+            steps: Mutex::default(),
+        })
+    }
+
+    /// Notes that `step` happened now, unless it happened already.
+    pub(crate) fn mark(&self, step: Step) {
+        let now = self.clock.monotonic_ns();
+        let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        if !steps.iter().any(|(known, _)| *known == step) {
+            steps.push((step, now));
+        }
+    }
+
+    /// The steps so far, in order of time.
+    pub(crate) fn steps(&self) -> Vec<(Step, u64)> {
+        self.steps.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Forgets the steps: the next failover starts anew.
+    pub(crate) fn clear(&self) {
+        self.steps.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+}

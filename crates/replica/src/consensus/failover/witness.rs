@@ -1,0 +1,368 @@
+//! Who has seen the leader die, and what a node does about it. Pure: reports in, decisions out.
+//!
+//! A decision is taken only with reports of the same leader term from a majority of every voter set, one of them
+//! our own, none older than one election timeout, and with those of all other voters if they come soon; at most one decision for a leader term
+//! until its reports have expired.
+//! Among the witnesses the best `(last position, node)` elects: that is openraft's own order of candidates, so the one
+//! that could win is the one that runs. The others know their rank, to stagger their back-ups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_types::{NodeId, Position};
+
+use crate::consensus::raft::membership::is_majority;
+use crate::consensus::term::LeaderTerm;
+
+/// A majority waits so long for the other voters' reports. Those who decide on different ones find different witnesses the best; both
+/// stand in the same term, and the vote of the one who loses ends the other's leadership. With five replicas 3 of 30 deaths took 267 to 389 ms
+/// for that. Waiting takes half a millisecond, as long as all of them are there (medians of 30 deaths).
+const STRAGGLERS_WITHIN: Duration = Duration::from_millis(10);
+
+/// "I have seen with my own link that this leader term's leader is gone."
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Report {
+    pub(crate) from: NodeId,
+    pub(crate) leader_term: LeaderTerm,
+    /// The witness's last log entry.
+    pub(crate) last: Option<Position>,
+}
+
+/// What to do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Decision {
+    pub(crate) leader_term: LeaderTerm,
+    /// Who should elect itself at once.
+    pub(crate) best: NodeId,
+    /// Our place among the witnesses, best first: 0 is `best`.
+    pub(crate) rank: usize,
+}
+
+/// The reports of all witnesses, one per witness.
+#[derive(Debug)]
+pub(crate) struct Witnesses {
+    me: NodeId,
+    /// A report counts for this long: one election timeout, after which ordinary elections have taken over anyway.
+    valid_for: Duration,
+    reports: BTreeMap<NodeId, (Report, Duration)>,
+    /// Since when a majority has reported the end of this leader term, and waits for the others.
+    waits: Option<(LeaderTerm, Duration)>,
+    decided: Option<(LeaderTerm, Duration)>,
+}
+
+impl Witnesses {
+    pub(crate) fn new(me: NodeId, valid_for: Duration) -> Self {
+        Self {
+            me,
+            valid_for,
+            reports: BTreeMap::new(),
+            waits: None,
+            decided: None,
+        }
+    }
+
+    /// Takes in a report, ours or another's, at `now` (time since any fixed moment).
+    pub(crate) fn report(&mut self, now: Duration, report: Report) {
+        self.reports.insert(report.from, (report, now));
+    }
+
+    /// Our own evidence was withdrawn.
+    pub(crate) fn withdraw_ours(&mut self) {
+        self.reports.remove(&self.me);
+    }
+
+    /// We have reported the death of `leader_term`'s leader, and the report still counts.
+    pub(crate) fn have_reported(&self, now: Duration, leader_term: LeaderTerm) -> bool {
+        self.reports
+            .get(&self.me)
+            .is_some_and(|(report, at)| report.leader_term == leader_term && self.counts(now, *at))
+    }
+
+    /// When to decide, though nothing new may have come by then.
+    pub(crate) fn waits_until(&self) -> Option<Duration> {
+        self.waits.map(|(_, since)| since + STRAGGLERS_WITHIN)
+    }
+
+    /// There is nothing to decide any more.
+    pub(crate) fn rest(&mut self) {
+        self.waits = None;
+    }
+
+    /// Decides about `leader_term`, the one that this node's own vote is for now.
+    pub(crate) fn decide(
+        &mut self,
+        now: Duration,
+        leader_term: LeaderTerm,
+        voter_sets: &[BTreeSet<NodeId>],
+    ) -> Option<Decision> {
+        let waited = self.waits.take();
+        if self
+            .decided
+            .is_some_and(|(decided, at)| decided == leader_term && self.counts(now, at))
+        {
+            return None;
+        }
+        let witnesses: BTreeMap<NodeId, Option<Position>> = self
+            .reports
+            .values()
+            .filter(|(report, at)| report.leader_term == leader_term && self.counts(now, *at))
+            .map(|(report, _)| (report.from, report.last))
+            .collect();
+        let is_seen = || {
+            quorate_types::sabotage!(NoWitnesses => return true;);
+            is_majority(voter_sets, |voter| witnesses.contains_key(voter))
+        };
+        let is_voter = voter_sets.iter().any(|set| set.contains(&self.me));
+        if !is_voter || !witnesses.contains_key(&self.me) || !is_seen() {
+            return None;
+        }
+        let since = waited
+            .filter(|(of, _)| *of == leader_term)
+            .map_or(now, |(_, since)| since);
+        let mut voters = voter_sets.iter().flatten();
+        let are_all = voters.all(|voter| *voter == leader_term.leader || witnesses.contains_key(voter));
+        if !are_all && now < since + STRAGGLERS_WITHIN {
+            self.waits = Some((leader_term, since));
+            return None;
+        }
+        let mut ranking: Vec<(Option<Position>, NodeId)> = witnesses
+            .into_iter()
+            .filter(|(node, _)| voter_sets.iter().any(|set| set.contains(node)))
+            .map(|(node, last)| (last, node))
+            .collect();
+        ranking.sort_unstable_by(|a, b| b.cmp(a));
+        let best = ranking.first()?.1;
+        let rank = ranking.iter().position(|(_, node)| *node == self.me)?;
+        self.decided = Some((leader_term, now));
+        Some(Decision {
+            leader_term,
+            best,
+            rank,
+        })
+    }
+
+    fn counts(&self, now: Duration, at: Duration) -> bool {
+        now.saturating_sub(at) <= self.valid_for
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_types::{Index, Term};
+
+    use super::*;
+
+    const ME: NodeId = NodeId(1);
+    const REIGN: LeaderTerm = LeaderTerm {
+        term: Term(4),
+        leader: NodeId(9),
+    };
+    const OTHER: LeaderTerm = LeaderTerm {
+        term: Term(3),
+        leader: NodeId(9),
+    };
+
+    fn at(index: u64) -> Option<Position> {
+        Some(Position {
+            term: Term(4),
+            leader: NodeId(9),
+            index: Index(index),
+        })
+    }
+
+    fn set(nodes: &[u64]) -> BTreeSet<NodeId> {
+        nodes.iter().copied().map(NodeId).collect()
+    }
+
+    fn report(from: u64, index: u64) -> Report {
+        Report {
+            from: NodeId(from),
+            leader_term: REIGN,
+            last: at(index),
+        }
+    }
+
+    quorate_types::when_sabotage! {
+        #[test]
+        fn an_election_without_witnesses_would_be_noticed() {
+            use quorate_types::sabotage::{Bug, with};
+            let judged = std::panic::catch_unwind(|| with(Bug::NoWitnesses, who_may_act_and_who_runs));
+            assert!(judged.is_err());
+        }
+    }
+
+    /// (witness, leader term, last index, reported at)
+    type Seen = (u64, LeaderTerm, u64, u64);
+
+    #[test]
+    fn who_may_act_and_who_runs() {
+        let decision = |best, rank| {
+            Some(Decision {
+                leader_term: REIGN,
+                best: NodeId(best),
+                rank,
+            })
+        };
+        let three = [set(&[1, 2, 9])];
+        let five = [set(&[1, 2, 3, 4, 9])];
+        let joint = [set(&[1, 2, 9]), set(&[1, 3, 4])];
+        let cases: &[(&str, &[BTreeSet<NodeId>], &[Seen], Option<Decision>)] = &[
+            ("nobody saw anything", &three, &[], None),
+            ("we alone", &three, &[(1, REIGN, 5, 0)], None),
+            ("another alone", &three, &[(2, REIGN, 5, 0)], None),
+            (
+                "both survivors, ours is the longer log",
+                &three,
+                &[(1, REIGN, 6, 0), (2, REIGN, 5, 0)],
+                decision(1, 0),
+            ),
+            (
+                "both survivors, theirs is longer",
+                &three,
+                &[(1, REIGN, 5, 0), (2, REIGN, 6, 0)],
+                decision(2, 1),
+            ),
+            (
+                "equal logs: the larger node",
+                &three,
+                &[(1, REIGN, 5, 0), (2, REIGN, 5, 0)],
+                decision(2, 1),
+            ),
+            (
+                "they mean another reign",
+                &three,
+                &[(1, REIGN, 5, 0), (2, OTHER, 5, 0)],
+                None,
+            ),
+            (
+                "their report has expired",
+                &three,
+                &[(1, REIGN, 5, 150), (2, REIGN, 5, 0)],
+                None,
+            ),
+            ("two of five", &five, &[(1, REIGN, 5, 0), (2, REIGN, 5, 0)], None),
+            (
+                "three of five",
+                &five,
+                &[(1, REIGN, 5, 0), (2, REIGN, 5, 0), (3, REIGN, 7, 0)],
+                decision(3, 2),
+            ),
+            (
+                "three of five without us",
+                &five,
+                &[(2, REIGN, 5, 0), (3, REIGN, 5, 0), (4, REIGN, 5, 0)],
+                None,
+            ),
+            (
+                "a learner's word does not count",
+                &three,
+                &[(1, REIGN, 5, 0), (7, REIGN, 9, 0)],
+                None,
+            ),
+            (
+                "joint: a majority of the old set only",
+                &joint,
+                &[(1, REIGN, 5, 0), (2, REIGN, 5, 0)],
+                None,
+            ),
+            (
+                "joint: a majority of both sets",
+                &joint,
+                &[(1, REIGN, 5, 0), (2, REIGN, 5, 0), (3, REIGN, 4, 0)],
+                decision(2, 1),
+            ),
+            (
+                "we are no voter",
+                &[set(&[2, 3, 9])],
+                &[(1, REIGN, 5, 0), (2, REIGN, 5, 0), (3, REIGN, 5, 0)],
+                None,
+            ),
+            ("no voters at all", &[], &[(1, REIGN, 5, 0)], None),
+        ];
+        for (name, voters, seen, want) in cases {
+            let mut witnesses = Witnesses::new(ME, Duration::from_millis(100));
+            for (from, leader_term, last, ms) in *seen {
+                let report = Report {
+                    from: NodeId(*from),
+                    leader_term: *leader_term,
+                    last: at(*last),
+                };
+                witnesses.report(Duration::from_millis(*ms), report);
+            }
+            let now = Duration::from_millis(seen.iter().map(|seen| seen.3).max().unwrap_or(0));
+            let decided = witnesses.decide(now, REIGN, voters);
+            let decided = decided.or_else(|| witnesses.decide(now + STRAGGLERS_WITHIN, REIGN, voters));
+            assert_eq!(&decided, want, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_majority_waits_a_moment_for_the_others() {
+        let voters = [set(&[1, 2, 3, 4, 9])];
+        let ms = Duration::from_millis;
+        let three = || {
+            let mut witnesses = Witnesses::new(ME, ms(100));
+            for (from, index) in [(1, 5), (2, 5), (3, 7)] {
+                witnesses.report(ms(20), report(from, index));
+            }
+            assert_eq!(witnesses.decide(ms(20), REIGN, &voters), None);
+            witnesses
+        };
+        let mut witnesses = three();
+        witnesses.report(ms(22), report(4, 8));
+        let decision = witnesses.decide(ms(22), REIGN, &voters).expect("all are there");
+        assert_eq!((decision.best, decision.rank), (NodeId(4), 3));
+
+        let mut witnesses = three();
+        assert_eq!(witnesses.decide(ms(25), REIGN, &voters), None);
+        let until = witnesses.waits_until().expect("it waits");
+        assert_eq!(until, ms(20) + STRAGGLERS_WITHIN, "since the majority was there");
+        let decision = witnesses.decide(until, REIGN, &voters).expect("one is dead, too");
+        assert_eq!((decision.best, decision.rank), (NodeId(3), 2));
+        assert_eq!(witnesses.waits_until(), None);
+    }
+
+    #[test]
+    fn a_reign_is_decided_once_until_its_reports_expire() {
+        let voters = [set(&[1, 2, 9])];
+        let mut witnesses = Witnesses::new(ME, Duration::from_millis(100));
+        let mut both = |now: u64| {
+            let now = Duration::from_millis(now);
+            for from in [1, 2] {
+                witnesses.report(
+                    now,
+                    Report {
+                        from: NodeId(from),
+                        leader_term: REIGN,
+                        last: at(5),
+                    },
+                );
+            }
+            witnesses.decide(now, REIGN, &voters).is_some()
+        };
+        assert!(both(0));
+        assert!(!both(50));
+        assert!(both(151));
+    }
+
+    #[test]
+    fn withdrawn_evidence_no_longer_counts() {
+        let voters = [set(&[1, 2, 9])];
+        let mut witnesses = Witnesses::new(ME, Duration::from_millis(100));
+        let now = Duration::ZERO;
+        for from in [1, 2] {
+            witnesses.report(
+                now,
+                Report {
+                    from: NodeId(from),
+                    leader_term: REIGN,
+                    last: at(5),
+                },
+            );
+        }
+        assert!(witnesses.have_reported(now, REIGN));
+        witnesses.withdraw_ours();
+        assert!(!witnesses.have_reported(now, REIGN));
+        assert_eq!(witnesses.decide(now, REIGN, &voters), None);
+    }
+}

@@ -1,0 +1,318 @@
+//! [`Consensus`], through which the higher layers use Raft without naming any of openraft's types.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
+use openraft::type_config::alias::SerdeInstantOf;
+use openraft::{ReadPolicy, ServerState};
+use quorate_store::Store;
+use quorate_types::{Index, Member, NodeId, Position, Term};
+use tokio::sync::{mpsc, watch};
+
+use super::failover::crash::DownReport;
+use super::failover::observations::Observations;
+use super::failover::transfer::Transfers;
+use super::liveness::peer_table::PeerTable;
+use super::membership::MemberError;
+use super::membership::plan::View;
+use super::raft::membership::{decided, effective, is_majority};
+use super::raft::types::{LogId, Raft, TypeConfig, Vote, leader_term_of, position};
+use super::raft::workarounds::submit::{Submitted, submit};
+use super::term::{LeaderTerm, Succession};
+use super::transport::client::Peers;
+use crate::base::fault::Fault;
+use crate::base::leadership::Role;
+use crate::state::digests::Digests;
+
+/// One change of the membership.
+pub(crate) type MembershipEdit = openraft::ChangeMembers<NodeId, Member>;
+
+/// A running Raft member. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Consensus {
+    pub(crate) me: NodeId,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) observed: Arc<Observations>,
+    pub(crate) transfers: Transfers,
+    pub(crate) digests: Arc<Digests>,
+    /// True while this replica leads and no majority responds.
+    pub(crate) isolated: watch::Receiver<bool>,
+    /// The newest leader change in the applied log.
+    pub(crate) succession: watch::Receiver<Option<Succession>>,
+    pub(super) raft: Raft,
+    pub(super) store: Arc<dyn Store>,
+    /// The newest leader term whose first entry is applied here.
+    pub(super) applied_term: watch::Receiver<Option<LeaderTerm>>,
+    pub(super) crash_reports: mpsc::Sender<DownReport>,
+}
+
+/// When a majority last acknowledged this leader.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct QuorumAck(Option<SerdeInstantOf<TypeConfig>>);
+
+/// Why Raft gave no read index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unconfirmed {
+    NotLeader,
+    NoQuorum,
+    Stopped,
+}
+
+/// How far the log has come.
+pub(crate) struct LogProgress {
+    pub(crate) purged: Option<Index>,
+    pub(crate) snapshot: Option<Index>,
+    pub(crate) committed: Option<Index>,
+    pub(crate) last: Option<Index>,
+    /// The last entry that each member is known to have. Empty on a follower.
+    pub(crate) matched: BTreeMap<NodeId, Index>,
+}
+
+/// The latest membership in the log.
+pub(crate) struct LatestMembers {
+    /// Each member, and whether it is a voter.
+    pub(crate) members: Vec<(Member, bool)>,
+    /// The index of its entry.
+    pub(crate) index: u64,
+    pub(crate) is_committed: bool,
+}
+
+/// Writes and reads.
+impl Consensus {
+    /// Waits until Raft has appended or rejected `entries`, but not for the commit.
+    pub(crate) async fn submit(&self, entries: Vec<Bytes>) -> Submitted {
+        submit(&self.raft, entries).await
+    }
+
+    pub(crate) fn quorum_ack(&self) -> QuorumAck {
+        QuorumAck(self.raft.data_metrics().borrow_watched().last_quorum_acked)
+    }
+
+    /// Waits for an acknowledgement later than `before`, or until Raft stops. A new leader accepts proposals from its first
+    /// acknowledgement on, before its first entry is committed.
+    pub(crate) async fn quorum_ack_after(&self, before: QuorumAck) {
+        let mut data = self.raft.data_metrics();
+        while data.borrow_and_update().last_quorum_acked <= before.0 {
+            if data.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Confirms the leadership with a round of heartbeats, and waits until the commit index is applied. Returns the term
+    /// and that index.
+    pub(crate) async fn read_index(&self) -> Result<(Term, Index), Unconfirmed> {
+        loop {
+            let serving = *self.applied_term.borrow();
+            let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+            let read = read.map_err(|error| match error {
+                RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => Unconfirmed::NotLeader,
+                RaftError::APIError(_) => Unconfirmed::NoQuorum,
+                RaftError::Fatal(_) => Unconfirmed::Stopped,
+            })?;
+            // Until the leader's first entry is applied, `workarounds::voter_log` responds on behalf of voters, so an
+            // earlier round proves nothing. That entry is applied by now, so one more round is enough.
+            let leader = LeaderTerm::of(read.committed_leader_id());
+            if serving == Some(leader) {
+                return Ok((leader.term, Index(read.index())));
+            }
+        }
+    }
+
+    /// The last committed entry, if this replica leads, has committed an entry of its own term, and forms a majority with
+    /// `follower`.
+    pub(crate) async fn committed_with(&self, follower: NodeId) -> Option<Position> {
+        let me = self.me;
+        let committed = self.raft.with_raft_state(move |state| {
+            let leads = state.server_state == ServerState::Leader;
+            // Followers may already have received the second.
+            let committed = state.local_committed().max(state.cluster_committed()).copied();
+            let voters = state.membership_state.effective().membership().get_joint_config();
+            leads.then(|| begun(me, state.vote_ref(), committed))??;
+            committed.filter(|_| is_majority(voters, |voter| [me, follower].contains(voter)))
+        });
+        Some(position(&committed.await.ok()??))
+    }
+}
+
+/// Membership.
+impl Consensus {
+    /// The member with this id in the latest membership.
+    pub(crate) fn member(&self, node: NodeId) -> Option<Member> {
+        let server = self.raft.server_metrics();
+        let server = server.borrow_watched();
+        server.membership_config.membership().get_node(&node).cloned()
+    }
+
+    pub(crate) fn latest_members(&self) -> LatestMembers {
+        let server = self.raft.server_metrics();
+        let server = server.borrow_watched();
+        let (latest, committed) = (&server.membership_config, &server.committed_membership_config);
+        let voters: BTreeSet<NodeId> = latest.membership().voter_ids().collect();
+        let members = latest.membership().nodes();
+        LatestMembers {
+            members: members
+                .map(|(node, member)| (member.clone(), voters.contains(node)))
+                .collect(),
+            index: latest.log_id().as_ref().map_or(0, LogId::index),
+            is_committed: committed.log_id() >= latest.log_id(),
+        }
+    }
+
+    /// The committed members, and whether each is a voter. `None` if Raft has stopped.
+    pub(crate) async fn committed_members(&self) -> Option<Vec<(Member, bool)>> {
+        decided(&self.raft).await.ok()
+    }
+
+    /// Whether the latest membership is a joint configuration.
+    pub(crate) fn is_changing_voters(&self) -> bool {
+        effective(&self.raft).get_joint_config().len() > 1
+    }
+
+    /// What a leader needs to plan a membership change.
+    pub(crate) fn membership_view(&self) -> View {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let membership = metrics.membership_config.membership();
+        let members: BTreeMap<NodeId, Member> = membership
+            .nodes()
+            .map(|(node, member)| (*node, member.clone()))
+            .collect();
+        let matched = metrics.replication.unwrap_or_default();
+        let others = || members.keys().copied().filter(|node| *node != self.me);
+        View {
+            me: self.me,
+            voters: membership.get_joint_config().last().cloned().unwrap_or_default(),
+            last: metrics.last_log_index.unwrap_or(0),
+            matched: others()
+                .filter_map(|node| Some((node, matched.get(&node)?.as_ref()?.index())))
+                .collect(),
+            linked: others()
+                .filter(|node| self.peer_table.peer(*node).linked.is_some())
+                .collect(),
+            members,
+        }
+    }
+
+    /// Commits one change. A change of voters goes through a joint configuration, and removed voters leave the cluster.
+    pub(crate) async fn change_membership(&self, edit: MembershipEdit) -> Result<(), MemberError> {
+        match self.raft.change_membership(edit, false).await {
+            Ok(_) => Ok(()),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(MemberError::NotLeader),
+            Err(RaftError::APIError(error)) => {
+                // The plan has checked the same rules, so this is a race with a leader change.
+                tracing::debug!(%error, "Raft rejected a membership change");
+                Err(MemberError::Busy)
+            }
+            Err(RaftError::Fatal(_)) => Err(MemberError::Stopped),
+        }
+    }
+}
+
+/// Status and control.
+impl Consensus {
+    pub(crate) fn role(&self) -> Role {
+        let state = self.raft.metrics().borrow_watched().state;
+        match state {
+            ServerState::Leader => Role::Leader,
+            ServerState::Follower => Role::Follower,
+            ServerState::Candidate => Role::Candidate,
+            ServerState::Learner => Role::Learner,
+            ServerState::Shutdown => Role::Stopped,
+        }
+    }
+
+    pub(crate) fn log_progress(&self) -> LogProgress {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let index = |log_id: &Option<LogId>| log_id.as_ref().map(|log_id| Index(log_id.index));
+        let matched = metrics.replication.iter().flatten();
+        LogProgress {
+            purged: index(&metrics.purged),
+            snapshot: index(&metrics.snapshot),
+            committed: index(&metrics.cluster_committed),
+            last: metrics.last_log_index.map(Index),
+            matched: matched
+                .filter_map(|(node, last)| Some((*node, index(last)?)))
+                .collect(),
+        }
+    }
+
+    /// The number of entries that are known to be committed and are not applied here.
+    pub(crate) fn lag(&self) -> u64 {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let index = |log_id: &Option<LogId>| log_id.as_ref().map_or(0, LogId::index);
+        let committed = index(&metrics.cluster_committed).max(self.observed.committed());
+        committed.saturating_sub(index(&metrics.last_applied))
+    }
+
+    /// The peer address of the leader, if that is another replica which has been heard since this one started and is not
+    /// known to have crashed.
+    pub(crate) fn leader_peer_address(&self) -> Option<String> {
+        let term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote)?;
+        let leads = self.observed.run_of(term).is_some() && !self.observed.leader_is_dead(term);
+        if !leads || term.leader == self.me {
+            return None;
+        }
+        Some(self.member(term.leader)?.peer_address)
+    }
+
+    /// Waits until the first entry of `term`, or of a later one, is applied here, or until Raft stops.
+    pub(crate) async fn term_applied(&self, term: Term) {
+        let reached = |applied: &Option<LeaderTerm>| applied.is_some_and(|applied| applied.term >= term);
+        let _ = self.applied_term.clone().wait_for(reached).await;
+    }
+
+    /// Starts a pre-vote without waiting for the election timeout.
+    pub(crate) async fn campaign(&self) -> Result<(), Fault> {
+        let started = self.raft.trigger().elect(true).await;
+        started.map_err(|fatal| Fault::Raft {
+            why: fatal.to_string(),
+        })
+    }
+
+    pub(crate) async fn shutdown(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "Raft did not shut down cleanly");
+        }
+    }
+}
+
+/// The leader term of `me`, once it has committed an entry of its own: only then does it know what earlier leaders had committed.
+fn begun(me: NodeId, vote: &Vote, committed: Option<LogId>) -> Option<LeaderTerm> {
+    let last = LeaderTerm::of(committed?.committed_leader_id());
+    leader_term_of(vote).filter(|leader_term| leader_term.leader == me && *leader_term == last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::raft::types::{LeaderId, vote};
+
+    #[test]
+    fn who_knows_what_is_committed() {
+        let me = NodeId(1);
+        let at = |term, node| {
+            let leader = LeaderId {
+                term,
+                node_id: NodeId(node),
+            };
+            Some(LogId::new(leader, 9))
+        };
+        let cases = [
+            ("a leader", vote(Term(4), me, true), at(4, 1), true),
+            ("not yet elected", vote(Term(4), me, false), at(4, 1), false),
+            ("nothing of its own yet", vote(Term(4), me, true), at(3, 1), false),
+            ("another's entries", vote(Term(4), me, true), at(4, 2), false),
+            ("nothing at all", vote(Term(4), me, true), None, false),
+            ("another leads", vote(Term(4), NodeId(2), true), at(4, 2), false),
+        ];
+        for (name, vote, committed, want) in cases {
+            assert_eq!(begun(me, &vote, committed).is_some(), want, "{name}");
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Handles Raft's messages and crash reports from peers. The peer server has checked the caller already.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt};
+use openraft::errors::Fatal;
+use quorate_types::{BootId, NodeId};
+use tokio::time::{Instant, timeout_at};
+use tonic::{Status, Streaming};
+
+use super::failover::crash::DownReport;
+use super::failover::observations::Observations;
+use super::failover::vote_gate::{self, Judgement};
+use super::handle::Consensus;
+use super::liveness::peer_table::OpenConnection;
+use super::raft::membership::name_of;
+use super::raft::types::{TypeConfig, current_vote, leader_term_of};
+use super::transport::caller::Caller;
+use super::transport::{convert, snapshot, wire};
+
+/// How long a voter waits for its own evidence when a candidate asks to bypass the lease. The crash or the leader's
+/// transfer may become known here just after the candidate's request arrives.
+const EVIDENCE_TIMEOUT: Duration = Duration::from_millis(25);
+
+impl Consensus {
+    pub(crate) fn receive_appends(
+        &self,
+        caller: Caller,
+        requests: Streaming<wire::AppendRequest>,
+    ) -> BoxStream<'static, Result<wire::AppendResponse, Status>> {
+        let open = self.peer_table.open(caller.boot);
+        let requests = appends(requests, Arc::clone(&self.observed), caller.boot, open);
+        let responses = self.raft.stream_append(requests);
+        Box::pin(responses.map(|response| response.map(convert::to_append_result).map_err(stopped)))
+    }
+
+    pub(crate) async fn receive_vote(
+        &self,
+        request: wire::VoteRequest,
+    ) -> Result<wire::VoteResponse, Status> {
+        let mut request = convert::from_vote_request(request)?;
+        let candidate = request.vote.leader_id.node_id;
+        match self
+            .check_candidate(candidate, request.leadership_transfer)
+            .await?
+        {
+            Judgement::Refuse => self.reject_vote().await,
+            Judgement::Pass { bypass_lease } => {
+                request.leadership_transfer = bypass_lease;
+                let response = self.raft.vote(request).await;
+                let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+                Ok(convert::to_vote_response(&response))
+            }
+        }
+    }
+
+    pub(crate) async fn receive_pre_vote(
+        &self,
+        request: wire::VoteRequest,
+    ) -> Result<wire::VoteResponse, Status> {
+        let request = convert::from_vote_request(request)?;
+        match self
+            .check_candidate(request.vote.leader_id.node_id, false)
+            .await?
+        {
+            Judgement::Refuse => self.reject_vote().await,
+            Judgement::Pass { .. } => {
+                let response = self.raft.pre_vote(request).await;
+                let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+                Ok(convert::to_vote_response(&response))
+            }
+        }
+    }
+
+    pub(crate) async fn receive_transfer(
+        &self,
+        caller: Caller,
+        request: wire::TransferLeaderRequest,
+    ) -> Result<wire::TransferLeaderResponse, Status> {
+        let request = convert::from_transfer(request)?;
+        // Only the leader itself can give its lease away.
+        if let Some(term) = leader_term_of(request.from_leader())
+            && term.leader == caller.from
+        {
+            self.observed.transfer_seen(term, *request.to_node_id());
+        }
+        let handled = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+        let refused = handled.err().map(|error| error.to_string()).unwrap_or_default();
+        Ok(wire::TransferLeaderResponse { refused })
+    }
+
+    pub(crate) fn receive_crash_report(
+        &self,
+        caller: Caller,
+        report: &wire::DownReport,
+    ) -> Result<(), Status> {
+        let leader_term = leader_term_of(&convert::from_vote(report.vote)?)
+            .ok_or_else(|| Status::invalid_argument("the vote in a crash report must be committed"))?;
+        let boot = BootId::from_bytes(&report.boot)
+            .ok_or_else(|| Status::invalid_argument("boot must be 16 bytes"))?;
+        let report = DownReport {
+            from: caller.from,
+            leader_term,
+            boot,
+            last: report.last.map(convert::from_position),
+        };
+        if self.crash_reports.try_send(report).is_err() {
+            tracing::warn!(
+                peer = %name_of(&self.raft, caller.from),
+                leader = %name_of(&self.raft, leader_term.leader),
+                term = leader_term.term.0,
+                "too many crash reports at once; dropped one, so failover may wait for the election timeout"
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn receive_snapshot(
+        &self,
+        caller: Caller,
+        chunks: Streaming<wire::SnapshotChunk>,
+    ) -> Result<wire::InstallSnapshotResponse, Status> {
+        let _open = self.peer_table.open(caller.boot);
+        let vote = snapshot::receive(&self.raft, &self.store, chunks).await?;
+        Ok(wire::InstallSnapshotResponse {
+            vote: Some(convert::to_vote(&vote)),
+        })
+    }
+
+    /// Applies the vote gate, after a short wait for evidence that may be on its way.
+    async fn check_candidate(&self, candidate: NodeId, asks_bypass: bool) -> Result<Judgement, Status> {
+        let deadline = Instant::now() + EVIDENCE_TIMEOUT;
+        let mut changes = self.observed.subscribe();
+        loop {
+            let follows = leader_term_of(&current_vote(&self.raft).await.map_err(stopped)?);
+            let knowledge = self.observed.knowledge(follows);
+            let settled = !asks_bypass || follows.is_none() || vote_gate::knows_better(&knowledge, candidate);
+            if settled || timeout_at(deadline, changes.changed()).await.is_err() {
+                return Ok(vote_gate::judge(&knowledge, candidate, asks_bypass));
+            }
+        }
+    }
+
+    /// Rejects a candidate without passing its request to Raft.
+    async fn reject_vote(&self) -> Result<wire::VoteResponse, Status> {
+        let vote = current_vote(&self.raft).await.map_err(stopped)?;
+        Ok(wire::VoteResponse {
+            vote: Some(convert::to_vote(&vote)),
+            last: self.store.log_state().last.map(convert::to_position),
+            granted: false,
+        })
+    }
+}
+
+fn stopped(fatal: Fatal<TypeConfig>) -> Status {
+    Status::unavailable(format!("this replica has stopped: {fatal}"))
+}
+
+/// The requests of one append stream, as openraft takes them. A malformed one ends the stream: the sender starts anew.
+fn appends(
+    requests: Streaming<wire::AppendRequest>,
+    observed: Arc<Observations>,
+    boot: BootId,
+    open: OpenConnection,
+) -> impl Stream<Item = openraft::raft::AppendEntriesRequest<TypeConfig>> + Send + 'static {
+    // The guard lives as long as the stream: see `PeerTable::open`.
+    futures_util::stream::unfold(
+        (requests, observed, open),
+        move |(mut requests, observed, open)| async move {
+            let request = match requests.message().await {
+                Ok(Some(request)) => request,
+                Ok(None) => return None,
+                Err(status) => {
+                    tracing::debug!(%status, "an append stream ended");
+                    return None;
+                }
+            };
+            match convert::from_append(request) {
+                Ok(request) => {
+                    if let Some(leader_term) = leader_term_of(&request.vote) {
+                        observed.leader_committed(request.leader_commit.map_or(0, |last| last.index()));
+                        observed.leader_runs(leader_term, boot);
+                    }
+                    Some((request, (requests, observed, open)))
+                }
+                Err(status) => {
+                    tracing::warn!(%status, "a peer sent an append request that cannot be decoded");
+                    None
+                }
+            }
+        },
+    )
+}

@@ -1,0 +1,103 @@
+//! Keeps one liveness link to each other member.
+//!
+//! When a link comes up, openraft's back-off for that peer is reset, and the gRPC connections to it are opened. Two
+//! followers otherwise first connect when their leader dies, and the handshake would delay the election.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use quorate_host::Network;
+use quorate_types::{BootId, Member, NodeId};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::Identity;
+use super::link::keep_link;
+use super::peer_table::PeerTable;
+use crate::consensus::raft::types::Raft;
+use crate::consensus::transport::client::Peers;
+
+/// What the task works with.
+pub(crate) struct Links {
+    pub(crate) me: Identity,
+    pub(crate) raft: Raft,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) members: watch::Receiver<Vec<Member>>,
+}
+
+impl Links {
+    /// Tends the links until `stop`.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let mut tasks = JoinSet::new();
+        let mut links: BTreeMap<NodeId, CancellationToken> = BTreeMap::new();
+        let mut up: BTreeSet<BootId> = BTreeSet::new();
+        let mut signs = self.peer_table.subscribe();
+        loop {
+            let members = self.members.borrow_and_update().clone();
+            self.reconcile(&members, &mut links, &mut tasks, &stop);
+            self.greet_returned(&members, &mut up, &mut tasks).await;
+            tokio::select! {
+                changed = self.members.changed() => if changed.is_err() { break },
+                changed = signs.changed() => if changed.is_err() { break },
+                Some(_) = tasks.join_next() => {}
+                () = stop.cancelled() => break,
+            }
+        }
+        tasks.shutdown().await;
+    }
+
+    fn reconcile(
+        &self,
+        members: &[Member],
+        links: &mut BTreeMap<NodeId, CancellationToken>,
+        tasks: &mut JoinSet<()>,
+        stop: &CancellationToken,
+    ) {
+        links.retain(|node, end| {
+            let stays = members.iter().any(|member| member.node == *node);
+            if !stays {
+                end.cancel();
+            }
+            stays
+        });
+        for member in members.iter().filter(|member| member.node != self.me.node) {
+            links.entry(member.node).or_insert_with(|| {
+                let end = stop.child_token();
+                let (network, peer_table) = (Arc::clone(&self.network), Arc::clone(&self.peer_table));
+                let (peer, members) = (member.clone(), self.members.clone());
+                tasks.spawn(keep_link(
+                    peer,
+                    members,
+                    self.me,
+                    network,
+                    peer_table,
+                    end.clone(),
+                ));
+                end
+            });
+        }
+    }
+
+    /// Tells openraft of peers whose link has come up since the last look, and connects to them.
+    async fn greet_returned(&self, members: &[Member], up: &mut BTreeSet<BootId>, tasks: &mut JoinSet<()>) {
+        let mut now = BTreeSet::new();
+        for member in members {
+            let Some(boot) = self.peer_table.peer(member.node).linked else {
+                continue;
+            };
+            now.insert(boot);
+            if up.contains(&boot) {
+                continue;
+            }
+            if self.raft.trigger().reset_backoff([member.node]).await.is_err() {
+                // Raft has stopped; so will we.
+                return;
+            }
+            tasks.spawn(Arc::clone(&self.peers).connect(member.clone()));
+        }
+        *up = now;
+    }
+}

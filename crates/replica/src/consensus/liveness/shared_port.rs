@@ -1,0 +1,201 @@
+//! Serves liveness links and the peer protocol on one port. The first bytes of a connection show which it is.
+//!
+//! The liveness listener owns the socket, so the port still closes last.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use quorate_host::{BoxFuture, Listen, Listener, Stream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::hello::MAGIC;
+use crate::base::config::Listeners;
+
+/// Connections that have not sent their first bytes, or that the peer service has not accepted. More are closed.
+const PENDING_MAX: usize = 256;
+const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Listeners {
+    /// Takes both kinds of connection from one listener.
+    #[must_use]
+    pub fn shared(listener: Listener) -> Self {
+        let (peers, connections) = mpsc::channel(PENDING_MAX);
+        let address = listener.local_address().ok();
+        Self {
+            liveness: Listener::new(LivenessSide {
+                listener,
+                pending: FuturesUnordered::new(),
+                peers,
+            }),
+            peer: Listener::new(PeerSide { connections, address }),
+        }
+    }
+}
+
+struct LivenessSide {
+    listener: Listener,
+    pending: FuturesUnordered<BoxFuture<'static, Option<Peeked>>>,
+    peers: mpsc::Sender<Stream>,
+}
+
+impl Listen for LivenessSide {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
+        Box::pin(async move {
+            loop {
+                tokio::select! {
+                    accepted = self.listener.accept() => {
+                        let stream = accepted?;
+                        if self.pending.len() < PENDING_MAX {
+                            self.pending.push(Box::pin(Peeked::read(stream)));
+                        }
+                    }
+                    Some(peeked) = self.pending.next() => match peeked {
+                        Some(peeked) if peeked.first == MAGIC => return Ok(peeked.into_stream()),
+                        // This fails once the peer service has stopped, which closes the connection.
+                        Some(peeked) => drop(self.peers.try_send(peeked.into_stream())),
+                        None => {}
+                    },
+                }
+            }
+        })
+    }
+
+    fn local_address(&self) -> io::Result<String> {
+        self.listener.local_address()
+    }
+}
+
+struct PeerSide {
+    connections: mpsc::Receiver<Stream>,
+    address: Option<String>,
+}
+
+impl Listen for PeerSide {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
+        Box::pin(async move {
+            let connection = self.connections.recv().await;
+            connection.ok_or_else(|| io::ErrorKind::NotConnected.into())
+        })
+    }
+
+    fn local_address(&self) -> io::Result<String> {
+        let address = self.address.clone();
+        address.ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
+    }
+}
+
+/// A connection whose first bytes were read, and are returned again.
+struct Peeked {
+    first: [u8; MAGIC.len()],
+    returned: usize,
+    stream: Stream,
+}
+
+impl Peeked {
+    async fn read(mut stream: Stream) -> Option<Self> {
+        let mut first = [0; MAGIC.len()];
+        let read = timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut first)).await;
+        read.ok()?.ok()?;
+        Some(Self {
+            first,
+            returned: 0,
+            stream,
+        })
+    }
+
+    fn into_stream(self) -> Stream {
+        match self.stream.remote() {
+            Some(remote) => Stream::new(self).coming_from(remote),
+            None => Stream::new(self),
+        }
+    }
+}
+
+impl AsyncRead for Peeked {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let rest = &self.first[self.returned..];
+        if rest.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+        }
+        let count = rest.len().min(buffer.remaining());
+        buffer.put_slice(&rest[..count]);
+        self.returned += count;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Peeked {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, buffers)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_host::{Network, Tcp};
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    async fn content(accepted: io::Result<Stream>) -> String {
+        let mut text = String::new();
+        accepted.unwrap().read_to_string(&mut text).await.unwrap();
+        text
+    }
+
+    #[tokio::test]
+    async fn connections_arrive_whole_and_a_silent_one_delays_none() {
+        let Listeners {
+            mut liveness,
+            mut peer,
+        } = Listeners::shared(Tcp.listen("127.0.0.1:0").await.unwrap());
+        let address = peer.local_address().unwrap();
+        let _silent = Tcp.dial(&address).await.unwrap();
+        for text in ["short", "PRI * HTTP/2.0", "QUORLIVE hello"] {
+            let mut stream = Tcp.dial(&address).await.unwrap();
+            stream.write_all(text.as_bytes()).await.unwrap();
+        }
+        assert_eq!(content(liveness.accept().await).await, "QUORLIVE hello");
+        let accepted = tokio::select! {
+            accepted = peer.accept() => accepted,
+            _ = liveness.accept() => panic!("there is one liveness link"),
+        };
+        assert_eq!(content(accepted).await, "PRI * HTTP/2.0");
+
+        drop(peer);
+        assert!(
+            Tcp.dial(&address).await.is_ok(),
+            "the port outlives the peer service"
+        );
+    }
+}

@@ -1,0 +1,189 @@
+//! Decisions about members that were added before they started: who may join, and what the leader does once they have.
+
+use std::collections::BTreeSet;
+
+use quorate_machine::PendingMember;
+use quorate_types::{Member, NodeId};
+
+use super::plan::{self, Step, View};
+use super::{Applicant, JoinError, MemberChange};
+
+/// Checks that an applicant may join, and returns the node id that is reserved for it, if any.
+///
+/// With authentication on, a replica that lost its data directory needs no approval as long as its name and address are the
+/// same: the leader then sends data only to where it was sending it anyway.
+pub(crate) fn authorize(
+    view: &View,
+    pending: &[PendingMember],
+    applicant: &Applicant,
+    auth_is_on: bool,
+) -> Result<Option<NodeId>, JoinError> {
+    let joiner = applicant.member(NodeId(0));
+    let reserved = pending
+        .iter()
+        .find(|pending| pending.new.matches(&joiner) && started(view, pending).is_none());
+    let is_same = |member: &Member| member.name == joiner.name && member.peer_address == joiner.peer_address;
+    if auth_is_on && reserved.is_none() && !view.members.values().any(is_same) {
+        return Err(JoinError::NotAdded {
+            name: joiner.name,
+            peer_address: joiner.peer_address,
+        });
+    }
+    Ok(reserved.map(|pending| pending.node))
+}
+
+/// The leader's next step for a pending member that has started.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// It has caught up and is to vote.
+    Promote(MemberChange),
+    /// It has the role that it was added for, so its row is removed.
+    Complete(NodeId),
+}
+
+pub(crate) fn progress(view: &View, pending: &[PendingMember]) -> Option<Progress> {
+    pending.iter().find_map(|pending| {
+        let node = started(view, pending)?;
+        if !pending.new.promote || view.voters.contains(&node) {
+            return Some(Progress::Complete(pending.node));
+        }
+        let promotion = MemberChange {
+            promote: BTreeSet::from([node]),
+            // etcd's clients add voters one at a time.
+            force: true,
+            ..MemberChange::default()
+        };
+        let is_safe = matches!(plan::change(view, &promotion), Ok(Step::Change { .. }));
+        is_safe.then_some(Progress::Promote(promotion))
+    })
+}
+
+/// The pending members to remove before `leaving` are removed. Otherwise another replica could join under the same node id.
+pub(crate) fn withdrawn(view: &View, pending: &[PendingMember], leaving: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    let leaves = |pending: &&PendingMember| {
+        leaving.contains(&pending.node) || started(view, pending).is_some_and(|node| leaving.contains(&node))
+    };
+    pending
+        .iter()
+        .filter(leaves)
+        .map(|pending| pending.node)
+        .collect()
+}
+
+/// The member that `pending` has become.
+fn started(view: &View, pending: &PendingMember) -> Option<NodeId> {
+    let mut newest_first = view.members.values().rev();
+    newest_first
+        .find(|member| pending.started_as(member))
+        .map(|member| member.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_machine::NewMember;
+    use quorate_types::MemberName;
+
+    use super::*;
+
+    fn member(node: u64, name: &str, peer_address: &str) -> Member {
+        Member {
+            node: NodeId(node),
+            name: MemberName::new(name).expect("a valid name"),
+            peer_address: peer_address.to_owned(),
+            ..Member::default()
+        }
+    }
+
+    fn pending(node: u64, name: &str, peer_address: &str, promote: bool) -> PendingMember {
+        let new = NewMember {
+            name: name.to_owned(),
+            peer_address: peer_address.to_owned(),
+            promote,
+        };
+        PendingMember {
+            node: NodeId(node),
+            new,
+        }
+    }
+
+    /// The voter `a`, and the learner `b`, which is node 6 and has caught up.
+    fn view() -> View {
+        let members = [member(1, "a", "a:1"), member(6, "b", "b:1")];
+        View {
+            me: NodeId(1),
+            voters: [NodeId(1)].into(),
+            members: members.map(|member| (member.node, member)).into(),
+            last: 9,
+            matched: [(NodeId(6), 9)].into(),
+            linked: [NodeId(6)].into(),
+        }
+    }
+
+    #[test]
+    fn with_authentication_only_members_and_added_replicas_join() {
+        let added = [
+            pending(6, "", "b:1", true),
+            pending(7, "", "c:1", true),
+            pending(8, "d", "", false),
+            pending(9, "e", "e:1", false),
+        ];
+        let cases = [
+            ("a", "a:1", Some(None)),
+            ("a", "x:1", None),
+            ("x", "a:1", None),
+            // Node 6 has started, so its reservation is used up.
+            ("x", "b:1", None),
+            ("x", "c:1", Some(Some(7))),
+            ("d", "x:1", Some(Some(8))),
+            ("e", "e:1", Some(Some(9))),
+            ("e", "x:1", None),
+            ("x", "e:1", None),
+        ];
+        for (name, address, want) in cases {
+            let applicant = Applicant::new(member(0, name, address));
+            let got = |auth_is_on| {
+                let reserved = authorize(&view(), &added, &applicant, auth_is_on).ok()?;
+                Some(reserved.map(|node| node.0))
+            };
+            assert_eq!(got(true), want, "{name} at {address}");
+            assert_eq!(
+                got(false),
+                Some(want.flatten()),
+                "{name} at {address}, without authentication"
+            );
+        }
+    }
+
+    #[test]
+    fn a_started_member_is_promoted_once_it_has_caught_up() {
+        let voter = [pending(6, "", "b:1", true)];
+        let promotes_b = |progress| matches!(progress, Some(Progress::Promote(change)) if change.promote == BTreeSet::from([NodeId(6)]));
+        assert!(promotes_b(progress(&view(), &voter)));
+        assert!(
+            promotes_b(progress(&view(), &[pending(7, "", "b:1", true)])),
+            "it joined under another id"
+        );
+        assert_eq!(progress(&view(), &[pending(7, "", "c:1", true)]), None);
+
+        let mut changed = view();
+        changed.matched.clear();
+        assert_eq!(progress(&changed, &voter), None);
+        let complete = Some(Progress::Complete(NodeId(6)));
+        assert_eq!(progress(&changed, &[pending(6, "", "b:1", false)]), complete);
+        changed.voters.insert(NodeId(6));
+        assert_eq!(progress(&changed, &voter), complete);
+    }
+
+    #[test]
+    fn a_removed_member_leaves_no_reservation() {
+        let added = [
+            pending(6, "", "old:1", true),
+            pending(7, "b", "", true),
+            pending(8, "c", "", true),
+        ];
+        let after_removing = |node| withdrawn(&view(), &added, &[NodeId(node)].into());
+        assert_eq!(after_removing(6), [NodeId(6), NodeId(7)]);
+        assert_eq!(after_removing(8), [NodeId(8)]);
+        assert!(after_removing(1).is_empty());
+    }
+}

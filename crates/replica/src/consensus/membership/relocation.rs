@@ -1,0 +1,125 @@
+//! A member that moves: the same directory under the same node id, reached at other addresses.
+//!
+//! A majority of the voters answers where the membership will have them, or nothing is written; so a mistyped
+//! address costs one replica until it is corrected, and never the group. The member itself need not be there yet: it may be
+//! started at the new place before or after. Whoever else may listen there does no harm, because every call and every liveness
+//! link names the cluster and the node that it is for (the split brain of openraft's "Updating Node Metadata" needs a replica that
+//! answers for another). Not handled here: other ports for clients and liveness, of which etcd's `MemberUpdate` says nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_host::{Network, channel_endpoint};
+use quorate_types::{Member, NodeId, check_address};
+
+use super::plan::View;
+use super::{FUTURE, MemberError, Relocation};
+use crate::consensus::transport::identify::ask;
+
+/// What is done for a member that may move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Write its new addresses.
+    Write,
+    /// It leads, and nobody would reach it any more: another must lead first.
+    HandOver,
+}
+
+/// The member as it will be; `None` when it is there already.
+pub(crate) fn moved(view: &View, wish: &Relocation) -> Result<Option<Member>, MemberError> {
+    let old = view.members.get(&wish.node);
+    let old = old.ok_or(MemberError::NotMember(wish.node))?;
+    if old.peer_address == wish.peer_address {
+        return Ok(None);
+    }
+    let (old_host, new_host) = (split(&old.peer_address).0, split(&wish.peer_address).0);
+    let along = |address: &str| match split(address) {
+        (host, port) if host == old_host => format!("{new_host}:{port}"),
+        _ => address.to_owned(),
+    };
+    let new = Member {
+        peer_address: wish.peer_address.clone(),
+        liveness_address: match old.liveness_address == old.peer_address {
+            true => wish.peer_address.clone(),
+            false => along(&old.liveness_address),
+        },
+        client_address: along(&old.client_address),
+        ..old.clone()
+    };
+    let others = view.members.values().filter(|other| other.node != new.node);
+    // An address that stays is not looked at: a learner that is about to take this member's place has it too.
+    let pairs = addresses(&new).into_iter().zip(addresses(old));
+    let (staying, mut fresh): (Vec<_>, Vec<_>) = pairs.partition(|(address, before)| address == before);
+    // A port that peers and liveness links share counts once.
+    fresh.dedup();
+    let staying = staying.into_iter().map(|(address, _)| address);
+    let mut taken: BTreeSet<&String> = others.flat_map(addresses).chain(staying).collect();
+    for (address, _) in fresh {
+        check(address).map_err(MemberError::Address)?;
+        if !taken.insert(address) {
+            return Err(MemberError::Address(format!(
+                "another listener already uses {address}"
+            )));
+        }
+    }
+    Ok(Some(new))
+}
+
+/// The voters that answer where they will be once `moved` is written. A liveness link does not tell: it outlasts a move.
+pub(crate) async fn answering(view: &View, moved: &Member, network: &Arc<dyn Network>) -> BTreeSet<NodeId> {
+    let voters = view.voters.iter().filter_map(|node| view.members.get(node));
+    let asked = voters.map(|voter| async move {
+        let member = if voter.node == moved.node { moved } else { voter };
+        let answer = ask(&member.name, &member.peer_address, network).await.ok()?;
+        (answer.incarnation == member.incarnation).then_some(member.node)
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Decides about the move of `node`, with the voters that are [`answering`].
+pub(crate) fn step(view: &View, node: NodeId, answering: &BTreeSet<NodeId>) -> Result<Step, MemberError> {
+    let (voters, reachable) = (view.voters.len(), view.voters.intersection(answering).count());
+    let needed = voters / 2 + 1;
+    if reachable < needed {
+        return Err(MemberError::QuorumAtRisk {
+            whose: FUTURE,
+            voters,
+            reachable,
+            needed,
+        });
+    }
+    Ok(match node == view.me && !answering.contains(&node) {
+        true => Step::HandOver,
+        false => Step::Write,
+    })
+}
+
+fn addresses(member: &Member) -> [&String; 3] {
+    [
+        &member.peer_address,
+        &member.liveness_address,
+        &member.client_address,
+    ]
+}
+
+/// Host and port.
+fn split(address: &str) -> (&str, &str) {
+    address.rsplit_once(':').unwrap_or((address, ""))
+}
+
+/// Why nobody could ever dial `address`.
+fn check(address: &str) -> Result<(), String> {
+    check_address(address).map_err(|error| error.to_string())?;
+    match channel_endpoint(address, Duration::ZERO) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(format!(
+            "{address:?} contains a character that is not valid in a host name"
+        )),
+    }
+}
+
+#[cfg(test)]
+#[path = "relocation_tests.rs"]
+mod tests;

@@ -1,0 +1,23 @@
+//! The consensus layer: a replicated log with a leader. Only this layer uses openraft.
+//!
+//! [`Setup`] starts it, and the higher layers call it through [`Consensus`]. They also send their own calls over
+//! [`transport`], and use the rules of [`membership`].
+
+mod divergence;
+pub(crate) mod failover;
+mod handle;
+mod inbound;
+mod leader_tracker;
+pub(crate) mod liveness;
+pub(crate) mod membership;
+mod raft;
+mod start;
+pub(crate) mod term;
+pub(crate) mod transport;
+
+pub(crate) use handle::{Consensus, MembershipEdit, QuorumAck, Unconfirmed};
+#[cfg(test)]
+pub(crate) use raft::state_machine::meta as snapshot_meta;
+pub(crate) use raft::types::Applied;
+pub(crate) use raft::workarounds::submit::{Results, Submitted};
+pub(crate) use start::Setup;

@@ -1,0 +1,13 @@
+//! openraft's types and configuration, and its adapters to our log, state machine and runtime.
+
+pub(crate) mod config;
+pub(crate) mod log;
+pub(crate) mod membership;
+pub(crate) mod runtime;
+pub(crate) mod snapshot_policy;
+pub(crate) mod state_machine;
+pub(crate) mod types;
+pub(crate) mod workarounds;
+
+#[cfg(test)]
+mod suite;

@@ -1,0 +1,62 @@
+//! Decides whether the log has grown enough for another snapshot.
+//!
+//! Snapshots are requested after a number of entries or bytes. But a snapshot holds the whole state, which may be far
+//! larger than that. A large state therefore waits until the log is as large as its last snapshot, or until a restart
+//! would spend longer on the log than on the snapshot.
+
+use std::ops::RangeInclusive;
+
+/// States below this are written down whenever openraft asks.
+const SMALL_BYTES: u64 = 1024 * 1024;
+/// A restart applies an entry while it reads so much of a snapshot. An estimate: applying a small put takes 7 us (`perf`), with its reading
+/// perhaps 10, and a snapshot comes with some 100 MB a second.
+const BYTES_PER_ENTRY: u64 = 1_000;
+/// So many are always left to a restart, as etcd does, and more than so many never.
+const ENTRIES: RangeInclusive<u64> = 100_000..=200_000;
+
+/// What was applied since the last snapshot was begun.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct SinceSnapshot {
+    pub(super) entries: u64,
+    /// Of commands.
+    pub(super) bytes: u64,
+}
+
+impl SinceSnapshot {
+    /// Whether it is time for the next one, when the newest has `snapshot_bytes`.
+    pub(super) fn is_worth_a_snapshot(self, snapshot_bytes: u64) -> bool {
+        let entries_max = (snapshot_bytes / BYTES_PER_ENTRY).clamp(*ENTRIES.start(), *ENTRIES.end());
+        snapshot_bytes <= SMALL_BYTES || self.bytes >= snapshot_bytes || self.entries >= entries_max
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_state_waits_for_a_log_of_its_size() {
+        let large = 100 * SMALL_BYTES;
+        let cases = [
+            ("the first", 0, 0, 0, true),
+            ("a small state", 20, 2_000, SMALL_BYTES, true),
+            ("a large one, little done", 20_000, 2_000_000, large, false),
+            ("a large one, much done", 20_000, large, large, true),
+            ("many small writes", 100_000, 2_000_000, 11 * SMALL_BYTES, true),
+            ("as many on a larger one", 100_000, 2_000_000, large, false),
+            ("and more", 105_000, 2_000_000, large, true),
+            ("a huge one", 199_999, 2_000_000, 100 * large, false),
+            (
+                "and as many as there may be",
+                200_000,
+                2_000_000,
+                100 * large,
+                true,
+            ),
+        ];
+        for (name, entries, bytes, snapshot_bytes, want) in cases {
+            let since_snapshot = SinceSnapshot { entries, bytes };
+            assert_eq!(since_snapshot.is_worth_a_snapshot(snapshot_bytes), want, "{name}");
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! Applies committed entries to `quorate-machine` for openraft, and builds and installs snapshots.
+//!
+//! After a batch is applied, readers see it, then proposers get their results, then watchers are notified. In this order
+//! no result is visible before its effect. An entry that cannot be applied stops the replica. A snapshot is written from
+//! an immutable image while further entries are applied.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::{Stream, StreamExt};
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use quorate_machine::{DecodedEntry, Image, RestoreError, Restorer};
+use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
+use quorate_types::Index;
+use tokio::sync::watch;
+
+use super::config::PART_BYTES;
+use super::membership;
+use super::snapshot_policy::SinceSnapshot;
+use super::types::{self, Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::base::fault::{Fault, Faults, chain};
+use crate::consensus::term::{LeaderTerm, Succession};
+use crate::state::applied::{AppliedState, blocking};
+use crate::state::digests::Digests;
+
+/// Entries that are applied before an image is published. A restart applies many thousands; readers need not see each.
+const BATCH_MAX: usize = 1_024;
+/// Bytes that are copied at once when a snapshot is not in the store yet.
+const COPY_BYTES: usize = 1024 * 1024;
+
+type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Box<dyn SnapshotReader>>;
+
+/// Our state machine as openraft sees it. Owned by openraft's state machine task.
+pub(crate) struct StateMachine {
+    applied: Option<LogId>,
+    membership: StoredMembership,
+    store: Arc<dyn Store>,
+    applied_state: AppliedState,
+    digests: Arc<Digests>,
+    /// The newest leader term whose first entry is applied.
+    applied_term: watch::Sender<Option<LeaderTerm>>,
+    succession: watch::Sender<Option<Succession>>,
+    faults: Faults,
+    /// What was applied since the last snapshot was begun.
+    since_snapshot: SinceSnapshot,
+    /// Bytes of the commands in the current part of the log; see [`super::workarounds::log_size`].
+    part_bytes: usize,
+    part_end: watch::Sender<Index>,
+}
+
+impl StateMachine {
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        applied_state: AppliedState,
+        digests: Arc<Digests>,
+        applied_term: watch::Sender<Option<LeaderTerm>>,
+        faults: Faults,
+    ) -> Self {
+        let membership = StoredMembership::default();
+        Self {
+            applied: None,
+            membership,
+            store,
+            applied_state,
+            digests,
+            applied_term,
+            succession: watch::Sender::default(),
+            faults,
+            since_snapshot: SinceSnapshot::default(),
+            part_bytes: 0,
+            part_end: watch::Sender::default(),
+        }
+    }
+
+    /// Subscribes to the index of each entry that completes a part of the log.
+    pub(crate) fn parts(&self) -> watch::Receiver<Index> {
+        self.part_end.subscribe()
+    }
+
+    /// Subscribes to the newest leader change in the applied log.
+    pub(crate) fn succession(&self) -> watch::Receiver<Option<Succession>> {
+        self.succession.subscribe()
+    }
+
+    /// Raises a fault and words it for openraft, which then stops.
+    fn stop(&self, fault: Fault) -> io::Error {
+        let text = chain(&fault);
+        self.faults.raise(fault);
+        io::Error::other(text)
+    }
+
+    async fn apply_entry(&mut self, entry: Entry) -> Result<Applied, io::Error> {
+        let index = Index(entry.log_id.index);
+        let fault = |cause| Fault::Machine { index, cause };
+        self.since_snapshot.entries += 1;
+        let outcome = match entry.payload {
+            EntryPayload::Normal(command) => {
+                self.since_snapshot.bytes += command.0.len() as u64;
+                self.part_bytes += command.0.len();
+                if self.part_bytes >= PART_BYTES {
+                    self.part_bytes = 0;
+                    self.part_end.send_replace(index);
+                }
+                let applied = DecodedEntry::new(index, &command.0).and_then(|entry| match entry.is_bulk() {
+                    true => self
+                        .applied_state
+                        .change_at_length(|machine| machine.apply_decoded(entry)),
+                    false => self.applied_state.machine().apply_decoded(entry),
+                });
+                let applied = applied.map_err(|cause| self.stop(fault(cause)))?;
+                quorate_types::sabotage!(ApplyTwice => if self.applied_term.borrow().is_none() {
+                    self.applied_state.machine().apply_again(&command.0);
+                });
+                Some(applied.outcome)
+            }
+            EntryPayload::Blank => {
+                self.skip(index)?;
+                let leader_term = LeaderTerm::of(entry.log_id.committed_leader_id());
+                self.succession.send_replace(self.applied.map(|last| Succession {
+                    previous: LeaderTerm::of(last.committed_leader_id()),
+                    next: leader_term,
+                }));
+                self.applied_term.send_replace(Some(leader_term));
+                None
+            }
+            EntryPayload::Membership(membership) => {
+                self.skip(index)?;
+                let position = types::position(&entry.log_id);
+                let saved = self
+                    .store
+                    .save_membership(position, membership::encode(&membership))
+                    .await;
+                saved.map_err(|error| self.stop(Fault::Store(error)))?;
+                self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                None
+            }
+        };
+        self.applied = Some(entry.log_id);
+        self.digests.note(index, || self.applied_state.machine().digest());
+        Ok(Applied {
+            outcome,
+            revision: self.applied_state.machine().revision(),
+            index,
+        })
+    }
+
+    /// An entry without a command.
+    fn skip(&self, index: Index) -> Result<(), io::Error> {
+        let skipped = self.applied_state.machine().skip(index);
+        skipped.map_err(|cause| self.stop(Fault::Machine { index, cause }))
+    }
+
+    async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
+        let mut answers: Vec<(ApplyResponder<TypeConfig>, Applied)> = Vec::with_capacity(batch.len());
+        for (entry, responder) in batch {
+            let applied = self.apply_entry(entry).await?;
+            answers.extend(responder.map(|responder| (responder, applied)));
+        }
+        self.applied_state.publish();
+        for (responder, applied) in answers {
+            responder.send(applied);
+        }
+        self.applied_state.announce();
+        Ok(())
+    }
+
+    async fn restore(
+        &mut self,
+        meta: &SnapshotMeta,
+        mut reader: Box<dyn SnapshotReader>,
+    ) -> Result<(), Fault> {
+        let invalid = |error: RestoreError<std::convert::Infallible>| Fault::Snapshot { why: chain(&error) };
+        let mut restorer = Restorer::default();
+        while let Some(records) = reader.next().await.map_err(Fault::Store)? {
+            blocking(|| records.into_iter().try_for_each(|record| restorer.push(record))).map_err(invalid)?;
+        }
+        let restored = blocking(|| restorer.finish()).map_err(invalid)?;
+        self.applied_state.change_at_length(|machine| *machine = restored);
+        self.applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
+        self.since_snapshot = SinceSnapshot::default();
+        self.applied_state.announce();
+        Ok(())
+    }
+}
+
+/// openraft's words for a snapshot of the store.
+pub(crate) fn meta(meta: &quorate_store::SnapshotMeta) -> Result<SnapshotMeta, membership::MembershipError> {
+    let membership = match meta.membership.is_empty() {
+        true => StoredMembership::default(),
+        false => {
+            let position = meta.membership_position.map(types::log_id);
+            StoredMembership::new(position, membership::decode(&meta.membership)?)
+        }
+    };
+    Ok(SnapshotMeta {
+        last_log_id: meta.last.map(types::log_id),
+        last_membership: membership,
+    })
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Box<dyn SnapshotReader>;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        Ok((self.applied, self.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
+    where
+        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+    {
+        let mut batches = entries.ready_chunks(BATCH_MAX);
+        while let Some(batch) = batches.next().await {
+            let batch = batch.into_iter().collect::<Result<Vec<_>, _>>()?;
+            self.apply_batch(batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+        let newest = self.store.snapshot().map_or(0, |snapshot| snapshot.id.bytes);
+        if !force && !self.since_snapshot.is_worth_a_snapshot(newest) {
+            return None;
+        }
+        Some(self.get_snapshot_builder().await)
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        self.since_snapshot = SinceSnapshot::default();
+        Builder {
+            image: Some(self.applied_state.image()),
+            applied: self.applied,
+            membership: self.membership.clone(),
+            store: Arc::clone(&self.store),
+        }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Box<dyn SnapshotReader>,
+    ) -> Result<(), io::Error> {
+        let kept = keep(&*self.store, snapshot)
+            .await
+            .map_err(|error| self.stop(Fault::Store(error)))?;
+        self.restore(meta, kept).await.map_err(|fault| self.stop(fault))
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
+        current(&*self.store).await
+    }
+}
+
+/// Sees to it that the store has the snapshot: it has when the peer service received it, and after a restart.
+async fn keep(
+    store: &dyn Store,
+    mut snapshot: Box<dyn SnapshotReader>,
+) -> Result<Box<dyn SnapshotReader>, StoreError> {
+    let id = snapshot.snapshot().id;
+    if store.snapshot().is_some_and(|kept| kept.id == id) {
+        return Ok(snapshot);
+    }
+    let mut inbox = store.receive_snapshot(id).await?;
+    let mut offset = inbox.offset();
+    while offset < id.bytes {
+        let bytes = snapshot.read_range(offset, COPY_BYTES).await?;
+        offset = inbox.write(offset, bytes).await?;
+    }
+    inbox.finish().await?;
+    Ok(snapshot)
+}
+
+async fn current(store: &dyn Store) -> Result<Option<Snapshot>, io::Error> {
+    let Some(reader) = store.open_snapshot().await.map_err(io::Error::other)? else {
+        return Ok(None);
+    };
+    let meta = meta(&reader.snapshot().meta).map_err(io::Error::other)?;
+    Ok(Some(Snapshot {
+        meta,
+        snapshot: reader,
+    }))
+}
+
+/// Writes one snapshot, of one moment.
+pub(crate) struct Builder {
+    /// Until it is written: whoever holds it holds all pages that change meanwhile.
+    image: Option<Image>,
+    applied: Option<LogId>,
+    membership: StoredMembership,
+    store: Arc<dyn Store>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
+    type SnapshotData = Box<dyn SnapshotReader>;
+
+    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
+        let meta = quorate_store::SnapshotMeta {
+            last: self.applied.as_ref().map(types::position),
+            membership_position: self.membership.log_id().as_ref().map(types::position),
+            membership: membership::encode(self.membership.membership()),
+        };
+        let mut writer = self.store.create_snapshot(meta).await.map_err(io::Error::other)?;
+        let image = self.image.take();
+        let image = image.ok_or_else(|| io::Error::other("a builder writes one snapshot"))?;
+        let records = Box::new(image.snapshot_records());
+        drop(image);
+        writer.write_all(records).await.map_err(io::Error::other)?;
+        match writer.finish(None).await {
+            Ok(written) => tracing::info!(
+                records = written.records,
+                bytes = written.id.bytes,
+                "took a snapshot"
+            ),
+            // Snapshots are written while others arrive.
+            Err(StoreError::Snapshot(SnapshotError::Superseded)) => {
+                tracing::info!(
+                    "discarded this replica's snapshot: a newer one arrived from the leader first"
+                );
+            }
+            Err(error) => return Err(io::Error::other(error)),
+        }
+        let newest = current(&*self.store).await?;
+        let newest = newest.ok_or_else(|| io::Error::other("the snapshot that was just taken is gone"))?;
+        // Never more than was asked for: of one that has just arrived openraft learns by itself, and does not install what it takes for known.
+        let meta = SnapshotMeta {
+            last_log_id: self.applied,
+            last_membership: self.membership.clone(),
+        };
+        Ok(Snapshot { meta, ..newest })
+    }
+}
+
+#[cfg(test)]
+impl StateMachine {
+    /// Skips what lies before `index`, as no group ever does; see [`super::suite`].
+    pub(crate) fn skip_to(&mut self, index: Index) {
+        let next = self
+            .applied_state
+            .machine()
+            .image()
+            .position()
+            .map_or(0, |last| last.0 + 1);
+        for skipped in next..index.0 {
+            self.applied_state
+                .machine()
+                .skip(Index(skipped))
+                .expect("indexes follow one another");
+        }
+    }
+}

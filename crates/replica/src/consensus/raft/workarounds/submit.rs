@@ -1,0 +1,82 @@
+//! Learns whether openraft has appended a batch, which it does not report. The proposer needs that to keep writes in order.
+
+use std::pin::Pin;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, Stream, StreamExt};
+use openraft::errors::{ClientWriteError, Fatal, ForwardReason};
+use openraft::raft::WriteResult;
+use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
+
+use crate::consensus::raft::types::{Applied, CommandBytes, Raft, TypeConfig};
+
+/// Results that are passed on in one go.
+const RESULTS_MAX: usize = 1_024;
+
+/// The results of a batch, in order, and grouped as they become ready. `None` is an unknown outcome: Raft has stopped,
+/// or another leader has replaced the entry and may have had it, too.
+pub(crate) type Results = BoxStream<'static, Vec<Option<Applied>>>;
+
+/// What Raft did with a batch. It appends or rejects a batch as a whole.
+pub(crate) enum Submitted {
+    Appended(Results),
+    NotLeader,
+    /// This replica leads, but no majority has acknowledged it lately, or yet.
+    NoQuorum,
+    /// Raft had stopped before it received the batch.
+    Stopped,
+}
+
+/// Hands `entries` to Raft and waits until Raft has appended or rejected them, but not for the commit.
+pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> Submitted {
+    let entries: Vec<_> = entries.into_iter().map(CommandBytes).collect();
+    let Ok(results) = raft.client_write_many(entries).await else {
+        return Submitted::Stopped;
+    };
+    // openraft handles messages in order and rejects at once, so a rejection has arrived by the time the next message
+    // is handled. If it stops meanwhile, the results report that.
+    let (handled, was_handled) = oneshot::channel::<()>();
+    let _ = raft.external_request(move |_| drop(handled)).await;
+    let _ = was_handled.await;
+    let mut results = results.peekable();
+    // Tokio's cooperative budget must not hide a result that is there.
+    let rejection = match unconstrained(Pin::new(&mut results).peek()).now_or_never() {
+        Some(Some(Ok(Err(ClientWriteError::ForwardToLeader(forward))))) => Some(forward.reason),
+        _ => None,
+    };
+    match rejection {
+        Some(ForwardReason::LeaseExpired) => Submitted::NoQuorum,
+        Some(_) => Submitted::NotLeader,
+        None => Submitted::Appended(grouped(results)),
+    }
+}
+
+/// The grouped stream may also be polled after its end, where openraft's own would panic.
+fn grouped(
+    results: impl Stream<Item = Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>> + Send + 'static,
+) -> Results {
+    let applied = results.map(|result| Some(result.ok()?.ok()?.response));
+    applied.ready_chunks(RESULTS_MAX).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn results_can_be_polled_after_their_end() {
+        // As openraft makes them when it is stopped.
+        let mut results = grouped(stream::unfold(Some(()), |left| async move {
+            left?;
+            Some((Err(Fatal::Stopped), None))
+        }));
+        assert!(matches!(results.next().await.as_deref(), Some([None])));
+        for _ in 0..3 {
+            assert!(results.next().await.is_none());
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Spares a new leader the search for where each voter's log ends.
+//!
+//! openraft bisects each follower's log at one round trip per step (openraft issue 2073), which was half of a failover.
+//! But a granted vote already names the voter's last entry, so the steps up to that entry are answered locally.
+//!
+//! This is safe. The voter had that entry on disk when it voted. If it comes from the same leader as the candidate's last
+//! entry and is not later, the logs match up to it (Raft, section 5.3). Other voters are searched as usual. A voter then
+//! accepts entries only from this candidate or a later term, so the response stays true. It concerns only entries of
+//! earlier terms, which are never committed by counting replicas (section 5.4.2).
+//!
+//! A local response must not confirm a read, although openraft takes it as a sign of life. So there are none after the
+//! leader's first entry is applied, and `Consensus::read_index` counts only rounds that began after that.
+
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use tokio::sync::watch;
+
+use crate::consensus::raft::types::{LeaderId, LogId, TypeConfig};
+use crate::consensus::term::LeaderTerm;
+
+/// What a granted vote shows of the voter's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct VoterLog {
+    to: LeaderId,
+    /// The voter's last entry, which the candidate has, too.
+    last: LogId,
+}
+
+impl VoterLog {
+    /// What `response` tells the candidate who sent `request`.
+    pub(crate) fn of(request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) -> Option<Self> {
+        let (ours, last) = (request.last_log_id?, response.last_log_id?);
+        let is_granted = response.vote_granted && response.vote == request.vote;
+        let is_ours =
+            last.committed_leader_id() == ours.committed_leader_id() && last.index() <= ours.index();
+        (is_granted && is_ours).then_some(Self {
+            to: request.vote.leader_id,
+            last,
+        })
+    }
+
+    /// The newest entry of `request` that the voter holds.
+    pub(crate) fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+        let is_to_us = request.vote.committed && request.vote.leader_id == self.to;
+        let ids = request.entries.iter().map(|entry| entry.log_id);
+        let held = ids.take_while(|id| id.index() <= self.last.index()).last();
+        held.filter(|_| is_to_us)
+    }
+
+    /// Whether the leader term that the vote was for has begun to serve, after which nothing is answered for the voter.
+    pub(crate) fn is_over(&self, applied: &watch::Receiver<Option<LeaderTerm>>) -> bool {
+        *applied.borrow() >= Some(LeaderTerm::of(&self.to))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+    use quorate_types::{NodeId, Term};
+
+    use super::*;
+    use crate::consensus::raft::types::{Entry, Vote};
+
+    fn leader(term: u64, node: u64) -> LeaderId {
+        LeaderId {
+            term,
+            node_id: NodeId(node),
+        }
+    }
+
+    fn vote(of: LeaderId, committed: bool) -> Vote {
+        crate::consensus::raft::types::vote(Term(of.term), of.node_id, committed)
+    }
+
+    #[test]
+    fn what_a_vote_tells() {
+        let (old, older) = (leader(6, 1), leader(5, 2));
+        let candidate = vote(leader(7, 3), false);
+        let another = vote(leader(8, 2), false);
+        let at = |of, index| Some(LogId::new(of, index));
+        type Case<'a> = (&'a str, Option<LogId>, (Vote, bool, Option<LogId>), Option<u64>);
+        let cases: &[Case] = &[
+            (
+                "as far as we",
+                at(old, 90),
+                (candidate, true, at(old, 90)),
+                Some(90),
+            ),
+            (
+                "a little behind",
+                at(old, 90),
+                (candidate, true, at(old, 84)),
+                Some(84),
+            ),
+            (
+                "a vote that was not granted",
+                at(old, 90),
+                (candidate, false, at(old, 90)),
+                None,
+            ),
+            (
+                "granted to another",
+                at(old, 90),
+                (another, true, at(old, 90)),
+                None,
+            ),
+            (
+                "its last entry may not be ours",
+                at(old, 90),
+                (candidate, true, at(older, 84)),
+                None,
+            ),
+            (
+                "longer than ours",
+                at(old, 90),
+                (candidate, true, at(old, 91)),
+                None,
+            ),
+            ("an empty log", at(old, 90), (candidate, true, None), None),
+            ("ours is empty", None, (candidate, true, None), None),
+        ];
+        for (name, ours, (their_vote, granted, last), want) in cases {
+            let request = VoteRequest::new(candidate, *ours);
+            let response = VoteResponse::new(their_vote, *last, *granted);
+            let got = VoterLog::of(&request, &response);
+            assert_eq!(got.map(|granted| granted.last.index()), *want, "{name}");
+        }
+    }
+
+    #[test]
+    fn only_what_the_voter_holds_is_answered() {
+        let (old, us) = (leader(6, 1), leader(7, 3));
+        let granted = VoterLog {
+            to: us,
+            last: LogId::new(old, 90),
+        };
+        let entries = |from: u64, to: u64| -> Vec<Entry> {
+            (from..=to)
+                .map(|index| Entry {
+                    log_id: LogId::new(old, index),
+                    payload: EntryPayload::Blank,
+                })
+                .collect()
+        };
+        let cases: &[(&str, Vote, Vec<Entry>, Option<u64>)] = &[
+            ("in the middle", vote(us, true), entries(40, 47), Some(47)),
+            ("up to its last", vote(us, true), entries(83, 90), Some(90)),
+            ("one more than that", vote(us, true), entries(84, 91), Some(90)),
+            ("what follows on that", vote(us, true), entries(91, 98), None),
+            ("a heartbeat", vote(us, true), Vec::new(), None),
+            ("not yet elected", vote(us, false), entries(40, 47), None),
+            (
+                "a later reign of ours",
+                vote(leader(9, 3), true),
+                entries(40, 47),
+                None,
+            ),
+        ];
+        for (name, of, entries, want) in cases {
+            let request = AppendEntriesRequest {
+                vote: *of,
+                prev_log_id: Some(LogId::new(old, 1)),
+                entries: entries.clone(),
+                leader_commit: None,
+            };
+            let got = granted.holds(&request);
+            assert_eq!(got.map(|last| last.index()), *want, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_vote_says_nothing_more_once_its_reign_serves() {
+        let granted = VoterLog {
+            to: leader(7, 3),
+            last: LogId::new(leader(6, 1), 90),
+        };
+        let leader_term = |term, node| Some(LeaderTerm::of(&leader(term, node)));
+        let cases = [
+            (None, false),
+            (leader_term(6, 1), false),
+            (leader_term(7, 3), true),
+            (leader_term(8, 1), true),
+        ];
+        for (applied, want) in cases {
+            let (_sender, applied) = watch::channel(applied);
+            assert_eq!(granted.is_over(&applied), want, "{applied:?}");
+        }
+    }
+}

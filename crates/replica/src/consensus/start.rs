@@ -1,0 +1,236 @@
+//! Starts Raft and the background tasks of this layer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use quorate_host::{Clock, Network};
+use quorate_store::Store;
+use quorate_types::{Incarnation, Member};
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::divergence;
+use super::failover::crash::{CrashElection, DownReport};
+use super::failover::observations::Observations;
+use super::failover::self_check::SelfCheck;
+use super::failover::timeline::Timeline;
+use super::failover::transfer::TransferTask;
+use super::handle::Consensus;
+use super::leader_tracker::LeadershipTask;
+use super::liveness::Identity;
+use super::liveness::links::Links;
+use super::liveness::peer_table::PeerTable;
+use super::membership::removed::Removed;
+use super::raft::config::config;
+use super::raft::log::RaftLog;
+use super::raft::state_machine::StateMachine;
+use super::raft::types::Raft;
+use super::raft::workarounds::log_size;
+use super::transport::caller::Caller;
+use super::transport::client::{PeerNetwork, Peers};
+use crate::base::config::SnapshotEvery;
+use crate::base::fault::{Fault, Faults};
+use crate::base::leadership::{LeaderChange, Leadership};
+use crate::base::metrics::Metrics;
+use crate::base::profile::Timing;
+use crate::base::tasks::TaskGroup;
+use crate::state::applied::AppliedState;
+use crate::state::digests::Digests;
+
+/// Crash reports that may wait for the election task. A further one is dropped, and the election timeout applies.
+const CRASH_REPORTS_MAX: usize = 64;
+
+/// What consensus is started with.
+pub(crate) struct Setup<'a> {
+    pub(crate) identity: Identity,
+    pub(crate) incarnation: Incarnation,
+    /// This replica is forming the cluster, so the first leader that it sees is the cluster's first.
+    pub(crate) forming: bool,
+    pub(crate) timing: Timing,
+    pub(crate) snapshot: SnapshotEvery,
+    pub(crate) store: &'a Arc<dyn Store>,
+    pub(crate) network: &'a Arc<dyn Network>,
+    pub(crate) clock: &'a Arc<dyn Clock>,
+    pub(crate) applied_state: &'a AppliedState,
+    pub(crate) peer_table: &'a Arc<PeerTable>,
+    pub(crate) metrics: &'a Arc<Metrics>,
+    pub(crate) faults: &'a Faults,
+    pub(crate) tasks: &'a TaskGroup,
+    pub(crate) stopping: watch::Receiver<bool>,
+    /// Consensus publishes these three.
+    pub(crate) leadership: &'a watch::Sender<Leadership>,
+    pub(crate) members: &'a watch::Sender<Vec<Member>>,
+    pub(crate) last_change: &'a watch::Sender<Option<LeaderChange>>,
+}
+
+impl Setup<'_> {
+    /// Restores the state from the store, and starts Raft.
+    pub(crate) async fn start(self) -> Result<Consensus, Fault> {
+        let me = self.identity.node;
+        let caller = Caller {
+            cluster: self.identity.cluster,
+            from: me,
+            to: me,
+            boot: self.identity.boot,
+            incarnation: self.incarnation,
+        };
+        let (applied_term_sender, applied_term) = watch::channel(None);
+        let peers = Peers::new(caller, Arc::clone(self.network), applied_term.clone());
+        // Only a replica that has voted before can have promised a leader its lease.
+        let silence = match self.store.log_state().vote {
+            Some(_) if !self.forming => self.timing.election_max,
+            _ => Duration::ZERO,
+        };
+        let observed = Observations::new(Arc::clone(self.peer_table), silence);
+        let digests = Arc::new(Digests::default());
+        let state = StateMachine::new(
+            Arc::clone(self.store),
+            self.applied_state.clone(),
+            Arc::clone(&digests),
+            applied_term_sender,
+            self.faults.clone(),
+        );
+        let (log_parts, succession) = (state.parts(), state.succession());
+        let raft_fault = |why: String| Fault::Raft { why };
+        let config = config(self.identity.cluster, self.timing, self.snapshot);
+        let config = Arc::new(config.map_err(|error| raft_fault(error.to_string()))?);
+        let network = PeerNetwork {
+            peers: Arc::clone(&peers),
+            members: self.members.subscribe(),
+        };
+        let raft = Raft::new(me, config, network, RaftLog::new(Arc::clone(self.store)), state).await;
+        let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;
+        let tasks = self.tasks;
+        tasks.spawn(log_size::run(raft.clone(), log_parts, tasks.stop()));
+        tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop()));
+
+        let (transfers, transfer_task) = TransferTask::new(
+            me,
+            raft.clone(),
+            Arc::clone(&observed),
+            Arc::clone(self.peer_table),
+            self.leadership.subscribe(),
+            self.stopping.clone(),
+        );
+        tasks.spawn(transfer_task.run(tasks.stop()));
+        let isolated = watch::Sender::new(false);
+        let (crash_reports, reported) = mpsc::channel(CRASH_REPORTS_MAX);
+        let consensus = Consensus {
+            me,
+            peers,
+            peer_table: Arc::clone(self.peer_table),
+            observed,
+            transfers,
+            digests,
+            isolated: isolated.subscribe(),
+            succession,
+            raft,
+            store: Arc::clone(self.store),
+            applied_term,
+            crash_reports,
+        };
+        self.start_failover(&consensus, isolated, reported);
+        self.start_peer_checks(&consensus);
+        Ok(consensus)
+    }
+
+    /// Starts the tasks that track the leader and replace it.
+    fn start_failover(
+        &self,
+        consensus: &Consensus,
+        isolated: watch::Sender<bool>,
+        reported: mpsc::Receiver<DownReport>,
+    ) {
+        let Consensus {
+            me, raft, observed, ..
+        } = consensus;
+        let timeline = Timeline::new(Arc::clone(self.clock));
+        let tracker = LeadershipTask {
+            me: *me,
+            raft: raft.clone(),
+            observed: Arc::clone(observed),
+            isolated: isolated.subscribe(),
+            timeline: Arc::clone(&timeline),
+            clock: Arc::clone(self.clock),
+            metrics: Arc::clone(self.metrics),
+            applied_term: consensus.applied_term.clone(),
+            forming: self.forming,
+            leadership: self.leadership.clone(),
+            members: self.members.clone(),
+            last_change: self.last_change.clone(),
+        };
+        self.tasks.spawn(tracker.run(self.tasks.stop()));
+        let self_check = SelfCheck {
+            raft: raft.clone(),
+            store: Arc::clone(self.store),
+            timing: self.timing,
+            leadership: self.leadership.subscribe(),
+            transfers: consensus.transfers.clone(),
+            isolated,
+        };
+        self.tasks.spawn(self_check.run(self.tasks.stop()));
+        let crash = CrashElection {
+            me: *me,
+            raft: raft.clone(),
+            store: Arc::clone(self.store),
+            peers: Arc::clone(&consensus.peers),
+            observed: Arc::clone(observed),
+            timeline,
+            valid_for: self.timing.election_max,
+        };
+        self.tasks.spawn(crash.run(reported, self.tasks.stop()));
+    }
+
+    /// Starts the liveness links, and the checks for this replica's removal and for diverged state.
+    fn start_peer_checks(&self, consensus: &Consensus) {
+        let Consensus { me, raft, peers, .. } = consensus;
+        let links = Links {
+            me: self.identity,
+            raft: raft.clone(),
+            network: Arc::clone(self.network),
+            peer_table: Arc::clone(self.peer_table),
+            peers: Arc::clone(peers),
+            members: self.members.subscribe(),
+        };
+        self.tasks.spawn(links.run(self.tasks.stop()));
+        let removed = Removed {
+            me: *me,
+            cluster: self.identity.cluster,
+            raft: raft.clone(),
+            observed: Arc::clone(&consensus.observed),
+            network: Arc::clone(self.network),
+            leadership: self.leadership.subscribe(),
+            faults: self.faults.clone(),
+        };
+        self.tasks.spawn(removed.run(self.tasks.stop()));
+        self.tasks.spawn(divergence::compare(
+            *me,
+            Arc::clone(&consensus.digests),
+            self.members.subscribe(),
+            Arc::clone(peers),
+            self.faults.clone(),
+            self.tasks.stop(),
+        ));
+    }
+}
+
+/// Raises openraft's end, unless somebody asked for it.
+async fn watch_raft(raft: Raft, faults: Faults, stop: CancellationToken) {
+    // The metrics that rarely change: those that tell why it ended do so at every turn. Both end with openraft's task.
+    let mut server = raft.server_metrics();
+    let ended = async { while server.changed().await.is_ok() {} };
+    tokio::select! {
+        () = ended => {}
+        () = stop.cancelled() => return,
+    }
+    let running = raft.metrics().borrow_watched().running_state.clone();
+    if let Err(fatal) = running
+        && !stop.is_cancelled()
+        && !matches!(fatal, openraft::errors::Fatal::Stopped)
+    {
+        faults.raise(Fault::Raft {
+            why: fatal.to_string(),
+        });
+    }
+}

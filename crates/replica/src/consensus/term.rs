@@ -1,0 +1,26 @@
+//! Identifies one period of leadership.
+
+use std::fmt;
+
+use quorate_types::{NodeId, Term};
+
+/// A term and its leader. In openraft two candidates of one term are ordered by node id, so the term alone does not
+/// identify a leadership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct LeaderTerm {
+    pub(crate) term: Term,
+    pub(crate) leader: NodeId,
+}
+
+impl fmt::Display for LeaderTerm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "node {} in term {}", self.leader, self.term)
+    }
+}
+
+/// Two leaderships whose entries are adjacent in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Succession {
+    pub(crate) previous: LeaderTerm,
+    pub(crate) next: LeaderTerm,
+}

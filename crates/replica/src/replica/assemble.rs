@@ -1,0 +1,166 @@
+//! Builds the request layer and the leader services on top of consensus, and starts their tasks.
+
+use std::sync::Arc;
+
+use quorate_host::Clock;
+use quorate_store::Identity as Directory;
+
+use super::group::Group;
+use super::shared::Shared;
+use crate::consensus::Consensus;
+use crate::consensus::transport::call_stream::CallStream;
+use crate::requests::forward::{self, Forwarder};
+use crate::requests::proposer::Proposer;
+use crate::requests::read_index::barrier::ReadBarrier;
+use crate::requests::read_index::contact::ContactTask;
+use crate::requests::read_index::two_node::TwoNodeReadIndex;
+use crate::services::ids::Ids;
+use crate::services::leases::forward::ForwardedLeases;
+use crate::services::leases::kv::KvLeaseService;
+use crate::services::leases::lessor::Lessor;
+use crate::services::leases::sessions::Sessions;
+use crate::services::members::forward::MemberChanges;
+use crate::services::members::manager::MemberManagerTask;
+use crate::services::timestamps::{TimestampKeeper, Timestamps};
+use crate::services::{LeaderServices, compaction};
+use crate::state::applied::AppliedState;
+use crate::state::watch::WatchHub;
+
+/// Every task that this starts ends with `inner.work`.
+pub(super) fn assemble(
+    identity: Directory,
+    consensus: Consensus,
+    applied_state: AppliedState,
+    inner: &Shared,
+    clock: &Arc<dyn Clock>,
+) -> Group {
+    let (me, peers, work) = (consensus.me, &consensus.peers, &inner.work);
+    let (leadership, members) = (inner.leadership.subscribe(), inner.members.subscribe());
+    let stop = || work.stop();
+
+    let (proposer, proposer_task) = Proposer::new(
+        consensus.clone(),
+        leadership.clone(),
+        applied_state.settled(),
+        Arc::clone(clock),
+        Arc::clone(&inner.metrics),
+    );
+    work.spawn(proposer_task.run(stop()));
+    let two_node = TwoNodeReadIndex::new(consensus.clone(), Arc::clone(&inner.store));
+    let (barrier, barrier_task) = ReadBarrier::new(consensus.clone(), leadership.clone());
+    work.spawn(barrier_task.run(stop()));
+    let (forwarder, forward_tasks) = Forwarder::new(forward::Parts {
+        me,
+        applied_state: applied_state.clone(),
+        proposer: proposer.clone(),
+        barrier: barrier.clone(),
+        peers: Arc::clone(peers),
+        store: Arc::clone(&inner.store),
+        members: members.clone(),
+        leadership: leadership.clone(),
+        clock: Arc::clone(clock),
+        stop: stop(),
+    });
+    work.spawn(forward_tasks.run());
+    let contact = ContactTask {
+        contact: inner.contact.clone(),
+        interval: inner.timing.election_max / 2,
+        peers: Arc::clone(peers),
+        store: Arc::clone(&inner.store),
+        observed: Arc::clone(&consensus.observed),
+        members: members.clone(),
+        leadership: leadership.clone(),
+        requests: CallStream::default(),
+    };
+    work.spawn(contact.run(stop()));
+
+    let members_task = MemberManagerTask {
+        consensus: consensus.clone(),
+        leadership: leadership.clone(),
+        proposer: proposer.clone(),
+        barrier: barrier.clone(),
+        applied_state: applied_state.clone(),
+    };
+    let (member_manager, managing) = members_task.start(stop());
+    work.spawn(managing);
+    let member_changes = MemberChanges {
+        forwarder: forwarder.clone(),
+        local: member_manager.clone(),
+        consensus: consensus.clone(),
+        members: members.clone(),
+        leadership: leadership.clone(),
+    };
+    let lessor = Arc::new(Lessor::new(inner.config.orphan_grace, inner.metrics.orphans()));
+    let kv_leases = KvLeaseService {
+        barrier: barrier.clone(),
+        applied_state: applied_state.clone(),
+        leases: Arc::clone(&lessor),
+    };
+    let (leases, leases_task) = ForwardedLeases::new(
+        me,
+        kv_leases.clone(),
+        Arc::clone(peers),
+        Arc::clone(&inner.store),
+        members.clone(),
+        leadership.clone(),
+    );
+    work.spawn(leases_task.run(stop()));
+    let sessions = Sessions {
+        proposer: proposer.clone(),
+        barrier: barrier.clone(),
+        applied_state: applied_state.clone(),
+        leases: Arc::clone(&lessor),
+        grace: inner.config.session_grace,
+    };
+    let timestamps = Timestamps {
+        barrier: barrier.clone(),
+        keeper: Arc::new(TimestampKeeper::new(Arc::clone(clock))),
+        leadership: leadership.clone(),
+    };
+    let (ids, id_task) = Ids::new(proposer.clone());
+    work.spawn(id_task.run(stop()));
+    let hub = WatchHub::new(applied_state.clone());
+    let services = LeaderServices {
+        me,
+        proposer: proposer.clone(),
+        applied_state: applied_state.clone(),
+        hub: hub.clone(),
+        peer_table: Arc::clone(&inner.peer_table),
+        members,
+        barrier: barrier.clone(),
+        peers: Arc::clone(peers),
+        succession: consensus.succession.clone(),
+        leases: lessor,
+        planning: inner.metrics.planning(),
+        timestamps: Arc::clone(&timestamps.keeper),
+    };
+    work.spawn(services.run(leadership.clone(), stop()));
+    if let Some(setting) = inner.config.compaction {
+        let versions = compaction::OfReplica {
+            applied_state: applied_state.clone(),
+            proposer: proposer.clone(),
+            leadership: leadership.clone(),
+        };
+        work.spawn(compaction::run(setting, versions, stop()));
+    }
+
+    Group {
+        identity,
+        store: Arc::clone(&inner.store),
+        leadership,
+        applied_state,
+        hub,
+        consensus,
+        proposer,
+        barrier,
+        two_node,
+        forwarder,
+        sessions,
+        kv_leases,
+        leases,
+        timestamps,
+        ids,
+        members: member_manager,
+        member_changes,
+    }
+}

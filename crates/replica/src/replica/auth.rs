@@ -1,0 +1,36 @@
+//! What authentication needs to know of a replica.
+
+use super::handle::Replica;
+
+impl Replica {
+    /// Sets the warnings that the status shows while authentication is on. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_auth_warnings(&self, warnings: Vec<String>) {
+        let _ = self.inner().auth_warnings.set(warnings);
+    }
+
+    /// Returns what authentication leaves unprotected with this replica's settings; nothing while it is off.
+    #[must_use]
+    pub fn auth_warnings(&self) -> &[String] {
+        match self.inner().auth_warnings.get() {
+            Some(warnings) if self.kv_auth_is_on() => warnings.as_slice(),
+            _ => &[],
+        }
+    }
+
+    /// Returns whether this replica knows, without asking a leader, that its state lacks committed entries: it has not
+    /// applied the entry that made it a member, or all that a leader reported as committed.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        let Ok(group) = self.group() else {
+            return true;
+        };
+        let applied = group.applied_state.image().position().map(|index| index.0);
+        let (consensus, latest) = (&group.consensus, group.consensus.latest_members());
+        let is_member = latest
+            .members
+            .iter()
+            .any(|(member, _)| member.node == consensus.me);
+        !is_member || applied < Some(latest.index.max(consensus.observed.committed()))
+    }
+}

@@ -1,0 +1,48 @@
+//! The methods of [`Replica`] that take a backup.
+
+use tokio::time::Instant;
+
+use super::handle::Replica;
+use crate::backup::Backup;
+use crate::base::unavailable::Unavailable;
+
+impl Replica {
+    /// Takes a backup on the leader. It includes every write acknowledged before this call.
+    ///
+    /// # Errors
+    /// Same as [`Replica::read`].
+    pub async fn backup(&self, deadline: Instant) -> Result<Backup, Unavailable> {
+        self.backed_up(false, deadline).await
+    }
+
+    /// Like [`Replica::backup`], but on any replica: a follower first gets a read index from the leader.
+    ///
+    /// # Errors
+    /// Same as [`Replica::read_anywhere`].
+    pub async fn backup_anywhere(&self, deadline: Instant) -> Result<Backup, Unavailable> {
+        self.backed_up(true, deadline).await
+    }
+
+    async fn backed_up(&self, anywhere: bool, deadline: Instant) -> Result<Backup, Unavailable> {
+        let inner = self.inner();
+        loop {
+            let image = match anywhere {
+                true => self.read_anywhere(deadline).await?,
+                false => self.read(deadline).await?,
+            };
+            let group = inner.formation.group().ok_or(Unavailable::Stopped)?;
+            let backup = Backup::of(
+                image,
+                group.identity.cluster,
+                &inner.config.version,
+                &*inner.store,
+            );
+            if let Some(backup) = backup.await? {
+                return Ok(backup);
+            }
+            if Instant::now() >= deadline {
+                return Err(Unavailable::TimedOut);
+            }
+        }
+    }
+}

@@ -1,0 +1,600 @@
+//! [`Replica`]: starting, the public methods, and stopping.
+//!
+//! [`Replica::start`] returns as soon as the replica responds to its peers. It forms or joins a cluster in the background,
+//! and requests fail as unavailable until then. A fault stops the replica; its owner learns of it from [`Replica::fault`]
+//! and should exit, so that the peers notice at once.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use quorate_host::{BoxFuture, entropy};
+use quorate_machine::{Command, Image, Outcome, Refusal, RequestId};
+use quorate_store::Store;
+use quorate_types::{BootId, ClusterId, Index, LogTime, Member, NodeId, Revision, Term, Timestamp};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::formation::Formation;
+use super::group::Group;
+use super::peer_server::port;
+use super::peer_server::service::PeerService;
+use super::shared::Shared;
+use super::start::Start;
+use crate::base::config::{Listeners, ReplicaConfig, Surroundings};
+use crate::base::decided::Decided;
+use crate::base::fault::{Fault, Faults};
+use crate::base::leadership::Leadership;
+use crate::base::metrics::Metrics;
+use crate::base::tasks::TaskGroup;
+use crate::base::unavailable::Unavailable;
+use crate::consensus::failover::transfer::TransferError;
+use crate::consensus::liveness::latency::farthest;
+use crate::consensus::liveness::listener;
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::consensus::membership::{MemberChange, MemberError};
+use crate::requests::read_index::contact::LeaderContact;
+use crate::services::leases::kv::{Asked, KeeperNews, KvLeaseTime, LeaseRequest};
+use crate::services::leases::sessions::Sessions;
+use crate::services::members::forward::no_leader;
+use crate::services::timestamps::NoTimestamps;
+use crate::state::quota::KvSpace;
+use crate::state::watch::Watcher;
+
+/// How long a stopping leader tries to hand over before it stops all the same.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A stopping leader goes on as a follower for so long after its successor's first commit. The clients move over just then, what they
+/// send needs a majority, and the end of a process takes processor and disk from whoever shares them: the p90
+/// of their gap was 15 ms with it and 18 to 23 without, on two cores (40 rounds each, twice).
+const STAYS_ON: Duration = Duration::from_millis(150);
+
+/// A handle to a running replica. Cheap to clone.
+#[derive(Clone)]
+pub struct Replica {
+    inner: Arc<Shared>,
+}
+
+/// A possibly stale state, with what is known about its age.
+#[derive(Clone)]
+pub struct Stale {
+    /// The state.
+    pub image: Image,
+    /// Time since this replica last heard from the leader: zero on the leader, `None` if it never has or is
+    /// far behind. While the network is healthy, the state is at most this old.
+    pub leader_contact: Option<Duration>,
+}
+
+impl Replica {
+    /// Starts a replica on `store`. `config` must come from [`ReplicaConfig::checked`].
+    pub fn start(
+        config: ReplicaConfig,
+        store: Arc<dyn Store>,
+        listeners: Listeners,
+        surroundings: Surroundings,
+    ) -> BoxFuture<'static, Self> {
+        // The body of a public `async fn` is compiled in each crate that awaits it, and this one reaches all of Raft.
+        Box::pin(Self::launch(config, store, listeners, surroundings))
+    }
+
+    async fn launch(
+        config: ReplicaConfig,
+        store: Arc<dyn Store>,
+        listeners: Listeners,
+        surroundings: Surroundings,
+    ) -> Self {
+        let facts = store.facts();
+        let boot = BootId(entropy::random_u128());
+        let formation = Formation::new(&config, facts.incarnation, facts.identity.as_ref(), boot);
+        let others = config.listed.iter().filter(|listed| listed.name != config.name);
+        let others = others.map(|listed| listed.liveness_address.as_str());
+        // The median of the few flushes that there are at a start: one hiccup must not slow down all elections until the next one.
+        let way = farthest(&*surroundings.network, others).await + store.stats().flush_p50;
+        let timing = config.profile.timing().stretched_for(way);
+        let inner = Arc::new(Shared {
+            timing,
+            formation: Arc::clone(&formation),
+            peer_table: PeerTable::new(),
+            metrics: Arc::new(Metrics::new()),
+            faults: Faults::new(),
+            started: Instant::now(),
+            leadership: watch::Sender::default(),
+            contact: LeaderContact::new(timing),
+            members: watch::Sender::default(),
+            last_change: watch::Sender::default(),
+            auth_warnings: OnceLock::new(),
+            stopping: watch::Sender::new(false),
+            work: TaskGroup::default(),
+            liveness: TaskGroup::default(),
+            stopped: Mutex::new(false),
+            config,
+            store,
+        });
+        let (identity, identities) = watch::channel(None);
+        let liveness = listener::serve(
+            listeners.liveness,
+            identities,
+            Arc::clone(&inner.peer_table),
+            inner.liveness.stop(),
+        );
+        inner.liveness.spawn(liveness);
+        let service = PeerService { formation };
+        inner
+            .work
+            .spawn(port::serve(service, listeners.peer, &inner.work));
+        inner.work.spawn(watch_store(
+            Arc::clone(&inner.store),
+            inner.faults.clone(),
+            inner.work.stop(),
+        ));
+        let start = Start {
+            inner: Arc::clone(&inner),
+            surroundings,
+            boot,
+            identity,
+        };
+        let stop = inner.work.stop();
+        inner.work.spawn(async move {
+            tokio::select! {
+                () = start.run() => {}
+                () = stop.cancelled() => {}
+            }
+        });
+        Self { inner }
+    }
+
+    pub(crate) fn group(&self) -> Result<&Arc<Group>, Unavailable> {
+        if self.inner.faults.is_raised() {
+            return Err(Unavailable::Stopped);
+        }
+        let not_yet = || Unavailable::not_leader(&self.inner.leadership.borrow());
+        self.inner.formation.group().ok_or_else(not_yet)
+    }
+
+    /// Proposes a command on the leader and waits for its outcome, until `deadline`. A command with a request
+    /// id is executed at most once.
+    ///
+    /// # Errors
+    /// [`Unavailable`], which tells whether the command may have been executed. A command that the state
+    /// machine rejects is not an error here: the rejection is its outcome.
+    pub async fn propose(
+        &self,
+        command: &Command,
+        request: Option<RequestId>,
+        deadline: Instant,
+    ) -> Result<Decided, Unavailable> {
+        self.group()?.proposer.propose(command, request, deadline).await
+    }
+
+    /// Linearizable read on the leader: returns a state that includes every write acknowledged before this
+    /// call.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if this replica is not the leader or cannot confirm that it is.
+    pub async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
+        let group = self.group()?;
+        quorate_types::sabotage!(NoReadBarrier => return Ok(group.applied_state.image()););
+        let confirmed = group.barrier.pass(deadline).await?;
+        Ok(group.applied_state.image_with(confirmed.index))
+    }
+
+    /// Proposes a command from any replica, forwarding it to the leader, and waits until its outcome is
+    /// visible on this replica. Returns the outcome and the command's log index. The command is executed at
+    /// most once, even across a leader change. If there is no leader, waits for one until `deadline`.
+    ///
+    /// # Errors
+    /// [`Unavailable`], which tells whether the command may have been executed. There is no request id to
+    /// retry with, so after an unknown outcome, read the state to find out. A rejection by the state machine
+    /// is an outcome, not an error.
+    pub async fn propose_anywhere(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<(Outcome, Index), Unavailable> {
+        let group = self.group()?;
+        let (outcome, index) = group.forwarder.propose(&command, deadline).await?;
+        // While an image exists, each write copies what it changes, so small results take none.
+        if !matches!(&outcome, Ok(quorate_machine::Reply::Kv(reply)) if reply.rows_omitted) {
+            return Ok((outcome, index));
+        }
+        let whole = group.applied_state.image_with(index).complete(&command, outcome);
+        Ok((whole.ok_or(Unavailable::OutcomeUnknown)?, index))
+    }
+
+    /// Like [`Self::propose_anywhere`], but a large result of an etcd transaction comes without its rows. The
+    /// caller builds them with [`Image::complete`] when it has the memory.
+    ///
+    /// # Errors
+    /// As [`Self::propose_anywhere`].
+    pub async fn propose_anywhere_bounded(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<(Outcome, Index), Unavailable> {
+        self.group()?.forwarder.propose(&command, deadline).await
+    }
+
+    /// Linearizable read on any replica: returns a state that includes every write acknowledged before this
+    /// call. If there is no leader, waits for one until `deadline`.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if the read cannot be confirmed in time.
+    pub async fn read_anywhere(&self, deadline: Instant) -> Result<Image, Unavailable> {
+        self.group()?.forwarder.read(deadline).await
+    }
+
+    /// Returns the approximate memory use of etcd keys on this replica, and the quota. Cheap.
+    ///
+    /// The replica does not enforce the quota. The caller that accepts client writes must reject them while
+    /// the quota is reached, except commands that free memory.
+    #[must_use]
+    pub fn kv_space(&self) -> KvSpace {
+        let unformed = KvSpace {
+            taken_bytes: 0,
+            quota_bytes: self.inner.config.kv_quota_bytes,
+        };
+        self.group()
+            .map_or(unformed, |group| group.applied_state.kv_space())
+    }
+
+    /// Renews an etcd lease from any replica. Returns `None` if the lease does not exist. If there is no
+    /// leader, waits for one until `deadline`.
+    ///
+    /// # Errors
+    /// [`Unavailable`]. It is safe to retry.
+    pub async fn renew_kv_lease(
+        &self,
+        lease: i64,
+        deadline: Instant,
+    ) -> Result<Option<KvLeaseTime>, Unavailable> {
+        self.renew_kv_lease_by(0, lease, deadline).await
+    }
+
+    /// Like [`Self::renew_kv_lease`], but records which client connection renewed the lease. `connection` is
+    /// a random id that is unique to the connection, or 0 if unknown. [`Self::keeper_news`] uses the same id.
+    ///
+    /// # Errors
+    /// [`Unavailable`]. It is safe to retry.
+    pub async fn renew_kv_lease_by(
+        &self,
+        connection: u64,
+        lease: i64,
+        deadline: Instant,
+    ) -> Result<Option<KvLeaseTime>, Unavailable> {
+        let question = LeaseRequest {
+            lease,
+            connection,
+            asked: Asked::Renew,
+        };
+        self.group()?.leases.ask(question, deadline).await
+    }
+
+    /// Reports an event on a lease holder's connection to the leader. If there is no leader, waits for one
+    /// until `deadline`. The report is not replicated, so send it again after a leader change if it still
+    /// matters.
+    ///
+    /// # Errors
+    /// [`Unavailable`]. It is safe to retry.
+    pub async fn keeper_news(&self, news: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
+        let question = news.question();
+        self.group()?.leases.ask(question, deadline).await?;
+        Ok(())
+    }
+
+    /// Updates the metric for leases that were not reported as orphaned, because many connections to this
+    /// replica broke at once.
+    pub fn count_spared_leases(&self, leases: usize) {
+        self.inner.metrics.orphans().spared(leases);
+    }
+
+    /// Returns the remaining TTL of an etcd lease according to the leader, or `None` if the lease does not
+    /// exist.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if the leader does not respond in time.
+    pub async fn kv_lease_time(
+        &self,
+        lease: i64,
+        deadline: Instant,
+    ) -> Result<Option<KvLeaseTime>, Unavailable> {
+        let question = LeaseRequest {
+            lease,
+            connection: 0,
+            asked: Asked::Time,
+        };
+        self.group()?.leases.ask(question, deadline).await
+    }
+
+    /// Confirms with a majority that this replica was the leader at some point after this call began, and
+    /// returns the term.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if this replica is not the leader, or no majority responded before `deadline`.
+    pub async fn confirm_leadership(&self, deadline: Instant) -> Result<Term, Unavailable> {
+        Ok(self.group()?.barrier.pass(deadline).await?.term)
+    }
+
+    /// Returns this replica's local state, which may be stale, without contacting the leader.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if the replica is not part of a cluster yet, or a fault has stopped it.
+    pub fn read_stale(&self) -> Result<Stale, Unavailable> {
+        Ok(Stale {
+            image: self.stale_image()?,
+            leader_contact: self.leader_contact(),
+        })
+    }
+
+    /// Like [`Self::read_stale`], but cheaper, because it does not determine the age of the state.
+    ///
+    /// # Errors
+    /// Same as [`Self::read_stale`].
+    pub fn stale_image(&self) -> Result<Image, Unavailable> {
+        Ok(self.group()?.applied_state.image())
+    }
+
+    /// Returns the current time as the planner sees it: the later of the wall clock and the log time of
+    /// `image`. Log time alone does not advance while nothing is written.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if this replica is not part of a cluster.
+    pub fn planning_time(&self, image: &Image) -> Result<LogTime, Unavailable> {
+        let now_ms = self.group()?.proposer.now_ms();
+        Ok(LogTime(now_ms.max(image.log_time().0)))
+    }
+
+    /// Returns whether etcd authentication is enabled in the local state. Cheap enough to call on every
+    /// request.
+    #[must_use]
+    pub fn kv_auth_is_on(&self) -> bool {
+        self.group()
+            .is_ok_and(|group| group.applied_state.kv_auth_is_on())
+    }
+
+    /// Watches metadata changes, starting at revision `from`.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if the replica is not part of a cluster, or has too many watchers.
+    pub fn watch(&self, from: Revision) -> Result<Watcher, Unavailable> {
+        self.group()?.hub.watch(from)
+    }
+
+    /// Subscribes to the revision of the etcd keyspace. Each revision is published once it can be read. Waits
+    /// until this replica is part of a cluster.
+    pub async fn kv_revisions(&self) -> watch::Receiver<Revision> {
+        let mut waiting = self.waiting();
+        loop {
+            if let Some(group) = self.inner.formation.group() {
+                return group.applied_state.subscribe_kv();
+            }
+            // The last change comes when there is a group; the sender lives as long as this replica.
+            let _ = waiting.changed().await;
+        }
+    }
+
+    /// Returns the cluster id and this replica's node id, or `None` until it is part of a cluster.
+    #[must_use]
+    pub fn identity(&self) -> Option<(ClusterId, NodeId)> {
+        let identity = &self.inner.formation.group()?.identity;
+        Some((identity.cluster, identity.node))
+    }
+
+    /// Subscribes to this replica's view of the leadership.
+    #[must_use]
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.inner.leadership.subscribe()
+    }
+
+    /// Subscribes to whether this replica has been unable to reach a working leader for longer than a
+    /// failover takes.
+    #[must_use]
+    pub fn leader_lost(&self) -> watch::Receiver<bool> {
+        self.inner.contact.lost()
+    }
+
+    /// Subscribes to the list of members. Subscribers are also notified when the set of voters changes.
+    #[must_use]
+    pub fn members(&self) -> watch::Receiver<Vec<Member>> {
+        self.inner.members.subscribe()
+    }
+
+    /// Returns the handle for worker sessions.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if the replica is not part of a cluster yet, or a fault has stopped it.
+    pub fn sessions(&self) -> Result<Sessions, Unavailable> {
+        Ok(self.group()?.sessions.clone())
+    }
+
+    /// Allocates timestamps. For each count (1 to
+    /// [`TIMESTAMPS_PER_REQUEST_MAX`](quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX)), returns the first
+    /// of that many consecutive timestamps. They are greater than every timestamp that any leader issued
+    /// before this call.
+    ///
+    /// # Errors
+    /// [`Unavailable`]. It is safe to retry. [`NoTimestamps`] is returned in the inner result.
+    pub async fn take_timestamps(
+        &self,
+        counts: &[u32],
+        deadline: Instant,
+    ) -> Result<Result<Vec<Timestamp>, NoTimestamps>, Unavailable> {
+        self.group()?.timestamps.take(counts, deadline).await
+    }
+
+    /// Allocates `count` (1 to [`IDS_PER_REQUEST_MAX`](quorate_types::limits::IDS_PER_REQUEST_MAX))
+    /// consecutive ids and returns the first. No id is ever allocated twice.
+    ///
+    /// # Errors
+    /// [`Unavailable`]. It is safe to retry. A rejection is returned in the inner result.
+    pub async fn take_ids(&self, count: u64, deadline: Instant) -> Result<Result<u64, Refusal>, Unavailable> {
+        self.group()?.ids.take(count, deadline).await
+    }
+
+    /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica is the
+    /// leader.
+    ///
+    /// # Errors
+    /// [`TransferError`] if the transfer cannot start or does not finish before `deadline`.
+    pub async fn hand_over(
+        &self,
+        to: Option<NodeId>,
+        deadline: Instant,
+    ) -> Result<Leadership, TransferError> {
+        let group = self.group().map_err(|_| TransferError::NotLeader)?;
+        group.consensus.transfers.hand_over(to, deadline).await
+    }
+
+    /// Changes the membership in one joint-consensus change on the leader, and waits until it is committed.
+    ///
+    /// # Errors
+    /// [`MemberError`]. A leader that is asked to remove itself transfers leadership and returns
+    /// [`MemberError::NotLeader`]; retry on the new leader.
+    pub async fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {
+        let group = self.group().map_err(|_| MemberError::NotLeader)?;
+        group.members.change(change).await
+    }
+
+    /// Changes the membership from any replica, in one joint-consensus change, and waits until it is
+    /// committed. Returns the resulting members, each with whether it is a voter. If there is no leader,
+    /// waits for one until `deadline`.
+    ///
+    /// # Errors
+    /// [`MemberError`]. The change is idempotent, so it is safe to retry.
+    pub async fn change_members_anywhere(
+        &self,
+        change: &MemberChange,
+        deadline: Instant,
+    ) -> Result<Vec<(Member, bool)>, MemberError> {
+        let group = self.group().map_err(no_leader)?;
+        group.member_changes.change(change, deadline).await
+    }
+
+    /// Returns the committed members as this replica knows them, each with whether it is a voter. After
+    /// [`Self::read_anywhere`], the list is at least as recent as that read.
+    ///
+    /// # Errors
+    /// [`Unavailable`] if the replica is not part of a cluster yet, or has stopped.
+    pub async fn decided_members(&self) -> Result<Vec<(Member, bool)>, Unavailable> {
+        let members = self.group()?.consensus.committed_members().await;
+        members.ok_or(Unavailable::Stopped)
+    }
+
+    /// Subscribes to the first fault. The value is `None` until one occurs.
+    #[must_use]
+    pub fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>> {
+        self.inner.faults.subscribe()
+    }
+
+    /// Subscribes to a description of what this replica is waiting for before it can form or join a cluster.
+    /// The text is empty once it is part of one.
+    #[must_use]
+    pub fn waiting(&self) -> watch::Receiver<String> {
+        self.inner.formation.waiting()
+    }
+
+    /// Waits until the replica is ready to serve clients.
+    ///
+    /// # Errors
+    /// The fault that stopped the replica.
+    pub async fn ready(&self) -> Result<(), Arc<Fault>> {
+        let mut fault = self.fault();
+        let mut leadership = self.leadership();
+        loop {
+            if let Some(fault) = fault.borrow().clone() {
+                return Err(fault);
+            }
+            if self.is_ready() {
+                return Ok(());
+            }
+            tokio::select! {
+                _ = fault.changed() => {}
+                _ = leadership.changed() => {}
+                () = self.inner.contact.checked() => {}
+                // Catching up is not announced.
+                () = tokio::time::sleep(self.inner.timing.heartbeat) => {}
+            }
+        }
+    }
+
+    /// Begins a graceful shutdown: reports not ready and, on the leader, transfers leadership and waits
+    /// briefly for clients to move. The replica keeps serving; call [`Self::stop`] once its clients have
+    /// left.
+    pub async fn prepare_stop(&self) {
+        self.inner.stopping.send_replace(true);
+        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
+        // Once more if the successor is lost as well and leadership comes back.
+        while self.inner.leadership.borrow().is_me && Instant::now() < deadline {
+            match self.hand_over(None, deadline).await {
+                Ok(successor) => {
+                    if let Some(group) = self.inner.formation.group() {
+                        let _ = timeout(
+                            self.inner.timing.election_max,
+                            group.consensus.term_applied(successor.term),
+                        )
+                        .await;
+                    }
+                    tokio::time::sleep(STAYS_ON).await;
+                }
+                Err(TransferError::NobodyElse) => {
+                    return tracing::info!(
+                        "no other voter can be reached; stopping without a leadership transfer"
+                    );
+                }
+                // Somebody else has just taken over.
+                Err(TransferError::NotLeader) => return,
+                Err(error) => {
+                    return tracing::warn!(%error, "the leadership transfer failed; stopping anyway");
+                }
+            }
+        }
+    }
+
+    /// Stops the replica. The liveness listener closes last. A second call waits for the first to finish.
+    pub async fn stop(&self) {
+        let mut stopped = self.inner.stopped.lock().await;
+        if *stopped {
+            return;
+        }
+        self.inner.stopping.send_replace(true);
+        if let Some(group) = self.inner.formation.group() {
+            group.consensus.shutdown().await;
+        }
+        self.inner.work.end().await;
+        self.inner.store.close().await;
+        self.inner.liveness.end().await;
+        *stopped = true;
+    }
+
+    /// Returns the time since this replica last heard from the leader: zero on the leader, `None` if it never
+    /// has or is far behind.
+    #[must_use]
+    pub fn leader_contact(&self) -> Option<Duration> {
+        let group = self.inner.formation.group()?;
+        if self.inner.leadership.borrow().is_me {
+            return Some(Duration::ZERO);
+        }
+        group
+            .consensus
+            .observed
+            .leader_contact()
+            .filter(|_| group.has_caught_up())
+    }
+
+    pub(crate) fn inner(&self) -> &Shared {
+        &self.inner
+    }
+}
+
+/// Raises the store's first fault.
+async fn watch_store(store: Arc<dyn Store>, faults: Faults, stop: CancellationToken) {
+    let mut fault = store.fault();
+    tokio::select! {
+        fault = fault.wait_for(Option::is_some) => {
+            if let Ok(fault) = fault
+                && let Some(fault) = &*fault
+            {
+                faults.raise(Fault::Store(quorate_store::StoreError::Fault(Arc::clone(fault))));
+            }
+        }
+        () = stop.cancelled() => {}
+    }
+}

@@ -1,0 +1,12 @@
+//! The top layer: [`handle::Replica`], its startup and status, and the server for its peers.
+
+mod assemble;
+mod auth;
+mod backups;
+mod formation;
+mod group;
+pub(crate) mod handle;
+mod peer_server;
+mod shared;
+mod start;
+pub(crate) mod status;

@@ -1,0 +1,270 @@
+//! Accepts connections on the peer port, and closes them when the replica stops.
+//!
+//! tonic would leave them open until the process exits. Where several replicas run in one process, a peer would then keep
+//! calling a stopped replica instead of dialling its replacement.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use quorate_host::{Listener, Stream, incoming};
+use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+use tonic::transport::server::Connected;
+
+use super::service::PeerService;
+use crate::base::tasks::TaskGroup;
+use crate::consensus::transport::wire::peer_server::PeerServer;
+
+/// Connections at once; more are closed at once. A peer needs a handful.
+const CONNECTIONS_MAX: usize = 1_024;
+/// A connection that has not said what it speaks after so long is closed.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
+/// What HTTP/2 begins with (RFC 9113, section 3.4). tonic would wait for it for ever: its pings begin only behind it.
+const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// After an accept that failed: without a file to spare, the next one would fail at once.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
+
+/// Serves the peer protocol until `task_group`.
+pub(crate) fn serve(
+    service: PeerService,
+    listener: Listener,
+    task_group: &TaskGroup,
+) -> impl Future<Output = ()> + Send + 'static {
+    let (stop, tasks) = (task_group.stop(), task_group.tasks());
+    async move {
+        let calls = PeerServer::new(service)
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let server = tonic::transport::Server::builder()
+            .initial_stream_window_size(4 << 20)
+            .initial_connection_window_size(16 << 20)
+            .http2_keepalive_interval(Some(Duration::from_secs(2)))
+            .http2_keepalive_timeout(Some(Duration::from_secs(2)))
+            .add_service(calls);
+        // A connection that finds it full waits in its own task.
+        let (grpc, checked) = mpsc::channel(1);
+        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let accepting = incoming(listener).for_each(async |accepted| match accepted {
+            Ok(stream) => match Arc::clone(&room).try_acquire_owned() {
+                Ok(place) => {
+                    let connection = Connection::new(stream, place, &stop, &tasks);
+                    tasks.spawn(pass_on(connection, grpc.clone()));
+                }
+                Err(_) => tracing::debug!("too many connections on the peer port; closed a new one"),
+            },
+            Err(error) => {
+                tracing::debug!(%error, "could not accept a peer connection");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        });
+        let connections = ReceiverStream::new(checked).map(io::Result::Ok);
+        // Streams between peers never end by themselves, so the server is dropped rather than drained.
+        tokio::select! {
+            served = server.serve_with_incoming(connections) => {
+                if let Err(error) = served {
+                    tracing::error!(%error, "the peer service stopped");
+                }
+            }
+            () = accepting => {}
+            () = stop.cancelled() => {}
+        }
+    }
+}
+
+/// Passes a connection on to the gRPC server if it speaks HTTP/2, and closes it otherwise.
+async fn pass_on(mut connection: Connection, grpc: mpsc::Sender<Connection>) {
+    if speaks_http2(&mut connection).await {
+        connection.unread = PREFACE;
+        // The server is gone when the replica stops.
+        let _ = grpc.send(connection).await;
+    }
+}
+
+/// Reads the HTTP/2 preface. A wrong first byte fails at once.
+async fn speaks_http2(connection: &mut (impl AsyncRead + Unpin)) -> bool {
+    let reading = async {
+        let mut rest = [0; PREFACE.len() - 1];
+        connection.read_u8().await.is_ok_and(|first| first == PREFACE[0])
+            && connection.read_exact(&mut rest).await.is_ok()
+            && rest == PREFACE[1..]
+    };
+    timeout(GREETING_TIMEOUT, reading).await.unwrap_or(false)
+}
+
+/// An accepted connection that breaks when the replica stops.
+struct Connection {
+    stream: Stream,
+    /// Its first bytes, which were looked at and are to be read again.
+    unread: &'static [u8],
+    stopped: Pin<Box<WaitForCancellationFutureOwned>>,
+    _place: OwnedSemaphorePermit,
+    _alive: TaskTrackerToken,
+}
+
+impl Connection {
+    fn new(
+        stream: Stream,
+        place: OwnedSemaphorePermit,
+        stop: &CancellationToken,
+        tasks: &TaskTracker,
+    ) -> Self {
+        Self {
+            stream,
+            unread: &[],
+            stopped: Box::pin(stop.clone().cancelled_owned()),
+            _place: place,
+            _alive: tasks.token(),
+        }
+    }
+
+    /// Fails once the replica stops, and wakes the task then.
+    fn poll_stopped(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        match self.stopped.as_mut().poll(cx) {
+            Poll::Ready(()) => Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "this replica has stopped",
+            )),
+            Poll::Pending => Ok(()),
+        }
+    }
+
+    /// A write that has to wait fails, too, once the replica stops.
+    fn or_stopped<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if written.is_pending() {
+            self.poll_stopped(cx)?;
+        }
+        written
+    }
+}
+
+impl Connected for Connection {
+    type ConnectInfo = ();
+
+    fn connect_info(&self) -> Self::ConnectInfo {}
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.poll_stopped(cx)?;
+        if !self.unread.is_empty() {
+            return Pin::new(&mut self.unread).poll_read(cx, buffer);
+        }
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.or_stopped(written, cx)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let written = Pin::new(&mut self.stream).poll_flush(cx);
+        self.or_stopped(written, cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
+        self.or_stopped(written, cx)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_host::{Network, Tcp};
+    use tokio::io::{AsyncWriteExt, duplex};
+    use tokio::time::Instant;
+
+    use super::*;
+
+    fn connection(stream: Stream, task_group: &TaskGroup) -> Connection {
+        let place = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        Connection::new(stream, place, &task_group.stop(), &task_group.tasks())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_spoken_and_how_long_a_stranger_stays() {
+        let at_once = Duration::ZERO;
+        let cases: [(&str, &[u8], bool, Duration); 7] = [
+            ("HTTP/2", PREFACE, true, at_once),
+            ("the previous release's direct protocol", b"Q", false, at_once),
+            ("nothing", b"", false, GREETING_TIMEOUT),
+            ("one byte", b"P", false, GREETING_TIMEOUT),
+            ("all but one", &PREFACE[..23], false, GREETING_TIMEOUT),
+            ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", false, at_once),
+            ("TLS", &[0x16, 3, 1], false, at_once),
+        ];
+        for (name, sent, want, want_after) in cases {
+            let (mut near, mut far) = duplex(64);
+            far.write_all(sent).await.unwrap();
+            let begun = Instant::now();
+            assert_eq!(
+                (speaks_http2(&mut near).await, begun.elapsed()),
+                (want, want_after),
+                "{name}"
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_nobody_reads_ends_with_the_replica() {
+        let ((near, _far), task_group) = (duplex(1), TaskGroup::default());
+        let mut connection = connection(Stream::new(near), &task_group);
+        let writer = tokio::spawn(async move { connection.write_all(b"two").await });
+        task_group.end().await;
+        assert!(writer.is_finished());
+        assert_eq!(
+            writer.await.unwrap().unwrap_err().kind(),
+            io::ErrorKind::ConnectionAborted
+        );
+    }
+
+    #[tokio::test]
+    async fn a_connection_breaks_when_its_replica_stops_and_is_waited_for() {
+        let mut listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_address().expect("an address");
+        let (dialed, accepted) = futures_util::future::join(Tcp.dial(&address), listener.accept()).await;
+        let task_group = TaskGroup::default();
+        let mut connection = connection(accepted.expect("accepted"), &task_group);
+        let mut dialed = dialed.expect("dialed");
+        dialed.write_all(b"ping").await.expect("written");
+        let mut four = [0; 4];
+        connection.read_exact(&mut four).await.expect("read");
+        assert_eq!(&four, b"ping");
+
+        // As hyper would: it waits for more, is woken with the error, and lets go.
+        let reader = tokio::spawn(async move { connection.read(&mut [0; 4]).await });
+        task_group.end().await;
+        assert!(reader.is_finished(), "the end waits for the connection");
+        let error = reader.await.expect("no panic").expect_err("it broke");
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
+        assert_eq!(dialed.read(&mut four).await.expect("closed in order"), 0);
+    }
+}

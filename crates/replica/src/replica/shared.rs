@@ -1,0 +1,43 @@
+//! The state of a replica that exists from its start, before it is part of a cluster.
+
+use std::sync::{Arc, OnceLock};
+
+use quorate_store::Store;
+use quorate_types::Member;
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+
+use super::formation::Formation;
+use crate::base::config::ReplicaConfig;
+use crate::base::fault::Faults;
+use crate::base::leadership::{LeaderChange, Leadership};
+use crate::base::metrics::Metrics;
+use crate::base::profile::Timing;
+use crate::base::tasks::TaskGroup;
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::requests::read_index::contact::LeaderContact;
+
+/// What all clones of a [`crate::Replica`] share.
+pub(crate) struct Shared {
+    pub(crate) config: ReplicaConfig,
+    pub(crate) timing: Timing,
+    pub(crate) formation: Arc<Formation>,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) faults: Faults,
+    pub(crate) started: Instant,
+    pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) contact: LeaderContact,
+    pub(crate) members: watch::Sender<Vec<Member>>,
+    pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
+    /// Shown in the status while authentication is on.
+    pub(crate) auth_warnings: OnceLock<Vec<String>>,
+    /// Readiness is off: the replica is about to stop.
+    pub(crate) stopping: watch::Sender<bool>,
+    /// Tasks that work for clients and for the group.
+    pub(crate) work: TaskGroup,
+    /// The liveness listener, which outlives everything.
+    pub(crate) liveness: TaskGroup,
+    pub(crate) stopped: Mutex<bool>,
+}

@@ -1,0 +1,113 @@
+//! Forms or joins a cluster, and then starts all layers.
+//!
+//! The identity is on disk before any peer learns of it. Any failure here is a fault, which stops the replica.
+
+use std::sync::Arc;
+
+use quorate_machine::{FEATURE_LEVEL_MAX, Machine};
+use quorate_types::BootId;
+use tokio::sync::watch;
+
+use super::assemble::assemble;
+use super::formation::Place;
+use super::formation::first_entry::{begin_log, first_candidate};
+use super::shared::Shared;
+use crate::base::config::Surroundings;
+use crate::base::fault::Fault;
+use crate::consensus::Setup;
+use crate::consensus::liveness::Identity;
+use crate::state::applied::AppliedState;
+
+/// The background task that makes a replica a member.
+pub(crate) struct Start {
+    pub(crate) inner: Arc<Shared>,
+    pub(crate) surroundings: Surroundings,
+    pub(crate) boot: BootId,
+    pub(crate) identity: watch::Sender<Option<Identity>>,
+}
+
+impl Start {
+    /// Finds the group and becomes part of it; a failure stops the replica.
+    pub(crate) async fn run(self) {
+        let faults = self.inner.faults.clone();
+        if let Err(fault) = self.form().await {
+            faults.raise(fault);
+        }
+    }
+
+    async fn form(self) -> Result<(), Fault> {
+        let store = &self.inner.store;
+        let place = self
+            .inner
+            .formation
+            .find_place(&**store, &self.surroundings.network)
+            .await?;
+        if store.facts().identity.is_none() {
+            store
+                .save_identity(place.directory.clone())
+                .await
+                .map_err(Fault::Store)?;
+            self.inner.formation.belongs_to(place.directory.cluster);
+        }
+        let identity = Identity {
+            cluster: place.directory.cluster,
+            node: place.directory.node,
+            boot: self.boot,
+            feature_level_max: FEATURE_LEVEL_MAX,
+        };
+        self.identity.send_replace(Some(identity));
+        let (formation, network) = (
+            Arc::clone(&self.inner.formation),
+            Arc::clone(&self.surroundings.network),
+        );
+        let (faults, stop) = (self.inner.faults.clone(), self.inner.work.stop());
+        self.inner.work.spawn(async move {
+            tokio::select! {
+                Some(fault) = formation.look_around(identity.cluster, &network) => faults.raise(fault),
+                () = stop.cancelled() => {}
+                else => {}
+            }
+        });
+        self.join(place, identity).await
+    }
+
+    async fn join(self, place: Place, identity: Identity) -> Result<(), Fault> {
+        let inner = &self.inner;
+        if let Some(members) = &place.initial {
+            begin_log(&*inner.store, members).await.map_err(Fault::Store)?;
+            tracing::info!(cluster = %identity.cluster, "forming a new cluster");
+        }
+        let applied_state = AppliedState::new(Machine::genesis()).with_kv_quota(inner.config.kv_quota_bytes);
+        let Surroundings { network, clock } = &self.surroundings;
+        let setup = Setup {
+            identity,
+            incarnation: place.directory.incarnation,
+            forming: place.initial.is_some(),
+            timing: inner.timing,
+            snapshot: inner.config.snapshot,
+            store: &inner.store,
+            network,
+            clock,
+            applied_state: &applied_state,
+            peer_table: &inner.peer_table,
+            metrics: &inner.metrics,
+            faults: &inner.faults,
+            tasks: &inner.work,
+            stopping: inner.stopping.subscribe(),
+            leadership: &inner.leadership,
+            members: &inner.members,
+            last_change: &inner.last_change,
+        };
+        let consensus = setup.start().await?;
+        let group = assemble(place.directory, consensus.clone(), applied_state, inner, clock);
+        inner.formation.settle(Arc::new(group));
+        // One founder campaigns at once, unless another already has. The others wait for their election timeout.
+        let goes_first = place
+            .initial
+            .is_some_and(|members| first_candidate(&members) == identity.node);
+        if goes_first && !inner.formation.has_candidate() {
+            consensus.campaign().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,473 @@
+//! The replica's status, readiness and gauges.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_machine::{Image, WorkKind};
+use quorate_types::{ClusterId, Index, Member, MemberName, NodeId, Revision};
+
+use super::group::Group;
+use super::handle::Replica;
+use crate::base::fault::Fault;
+use crate::base::leadership::{LeaderChange, Leadership, Role};
+use crate::base::metrics::Gauge;
+use crate::base::profile::{Profile, Timing};
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::consensus::term::LeaderTerm;
+
+/// Whether a replica is ready to serve clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Readiness {
+    /// The replica has caught up, and can reach a working leader or is the leader.
+    Ready,
+    /// The replica is not ready.
+    NotReady {
+        /// The reason, in one line.
+        why: String,
+    },
+}
+
+/// A replica's local view of itself and its cluster. The values are not linearizable.
+#[derive(Debug, Clone)]
+pub struct Status {
+    /// The replica's name.
+    pub name: MemberName,
+    /// The version of its binary.
+    pub version: String,
+    /// The cluster id; `None` until the replica is part of a cluster.
+    pub cluster: Option<ClusterId>,
+    /// The node id; `None` until the replica is part of a cluster.
+    pub node: Option<NodeId>,
+    /// Its role.
+    pub role: Role,
+    /// Its view of the leadership.
+    pub leadership: Leadership,
+    /// The latest membership in its log: each member, and whether it is a voter.
+    pub members: Vec<(Member, bool)>,
+    /// The number of times its data directory has been opened.
+    pub boot_count: u64,
+    /// Time since the replica started.
+    pub uptime: Duration,
+    /// The index of the last entry in its log.
+    pub last_log: Option<Index>,
+    /// The index of the last entry that it knows to be committed.
+    pub committed: Option<Index>,
+    /// The index of the last entry that it has applied.
+    pub applied: Option<Index>,
+    /// The index of the last entry in its newest snapshot.
+    pub snapshot: Option<Index>,
+    /// The index of the last entry that it has purged from its log.
+    pub purged: Option<Index>,
+    /// The revision of the coordinator metadata.
+    pub revision: Revision,
+    /// The cluster's feature level.
+    pub feature_level: u32,
+    /// The digest of its state at index `applied`.
+    pub digest: u128,
+    /// The digest without the log index and log time.
+    pub content_digest: u128,
+    /// The number of collections in all databases.
+    pub collections: u64,
+    /// The number of partitions in all collections.
+    pub partitions: u64,
+    /// The number of live worker sessions.
+    pub sessions: u64,
+    /// The number of metadata watchers on this replica.
+    pub watchers: usize,
+    /// The configured profile.
+    pub profile: Profile,
+    /// The timeouts in use: those of the profile, increased if the network or disk was slow at startup.
+    pub timing: Timing,
+    /// The median duration of recent log flushes.
+    pub flush_p50: Duration,
+    /// The 99th percentile of the duration of recent log flushes.
+    pub flush_p99: Duration,
+    /// The status of each other member.
+    pub peers: Vec<PeerStatus>,
+    /// The last leader change that it saw.
+    pub last_change: Option<LeaderChange>,
+    /// The fault that stopped it, if any.
+    pub fault: Option<Arc<Fault>>,
+    /// Warnings for operators, one line each.
+    pub warnings: Vec<String>,
+}
+
+/// Another member, as seen from this replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeerStatus {
+    /// Its node id.
+    pub node: NodeId,
+    /// Whether the liveness link to it is up.
+    pub linked: bool,
+    /// The median of recent round-trip times on that link.
+    pub round_trip: Option<Duration>,
+    /// The index of the last entry known to be replicated to it; set on the leader only.
+    pub matched: Option<Index>,
+}
+
+/// Free works of a kind that the metrics count.
+const FREE_WORKS_COUNTED_MAX: usize = 100_000;
+/// Beyond so many election timeouts without a word from the leader, a replica is cut off. An ordinary election, of two of them and a
+/// little, must not count as that.
+const SILENCE_TIMEOUTS: u32 = 4;
+/// A profile that would have to stretch by more than this for what was measured is too tight: worth a warning.
+const STRETCH_WARNING: u32 = 1;
+
+impl Replica {
+    /// Returns the current status.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        let inner = self.inner();
+        let fault = self.fault().borrow().clone();
+        let stats = inner.store.stats();
+        let mut status = Status {
+            name: inner.config.name.clone(),
+            version: inner.config.version.clone(),
+            cluster: None,
+            node: None,
+            role: if fault.is_some() {
+                Role::Stopped
+            } else {
+                Role::Forming
+            },
+            leadership: inner.leadership.borrow().clone(),
+            members: Vec::new(),
+            boot_count: inner.store.facts().boots,
+            uptime: inner.started.elapsed(),
+            last_log: None,
+            committed: None,
+            applied: None,
+            snapshot: None,
+            purged: None,
+            revision: Revision::default(),
+            feature_level: 0,
+            digest: 0,
+            content_digest: 0,
+            collections: 0,
+            partitions: 0,
+            sessions: 0,
+            watchers: 0,
+            profile: inner.config.profile,
+            timing: inner.timing,
+            flush_p50: stats.flush_p50,
+            flush_p99: stats.flush_p99,
+            peers: Vec::new(),
+            last_change: inner.last_change.borrow().clone(),
+            fault,
+            warnings: Vec::new(),
+        };
+        if let Some(group) = inner.formation.group() {
+            fill(&mut status, group, &inner.peer_table);
+        } else {
+            status
+                .warnings
+                .extend(Some(self.waiting().borrow().clone()).filter(|waiting| !waiting.is_empty()));
+        }
+        warn(&mut status);
+        status.warnings.extend_from_slice(self.auth_warnings());
+        status
+    }
+
+    /// Returns whether this replica is ready to serve clients, and if not, why.
+    #[must_use]
+    pub fn readiness(&self) -> Readiness {
+        let not_ready = |why: String| Readiness::NotReady { why };
+        let inner = self.inner();
+        if let Some(fault) = &*self.fault().borrow() {
+            return not_ready(format!("stopped by a fault: {fault}"));
+        }
+        if *inner.stopping.borrow() {
+            return not_ready("stopping".to_owned());
+        }
+        let Some(group) = inner.formation.group() else {
+            return not_ready(self.waiting().borrow().clone());
+        };
+        let leadership = inner.leadership.borrow().clone();
+        let Some(leader) = &leadership.leader else {
+            return not_ready("no leader is known".to_owned());
+        };
+        if leadership.is_me && !leadership.serving {
+            return not_ready(
+                "this replica is the leader but has not committed an entry in its term yet".to_owned(),
+            );
+        }
+        if group.consensus.role() == Role::Learner {
+            return not_ready("this replica is a learner and cannot vote".to_owned());
+        }
+        // Whoever is cut off goes on believing in the leader, and cannot know what it lacks.
+        let leader_term = LeaderTerm {
+            term: leadership.term,
+            leader: leader.node,
+        };
+        let silent = group
+            .consensus
+            .observed
+            .silence_of(leader_term)
+            .filter(|_| !leadership.is_me);
+        let silence_max = inner.timing.election_max * SILENCE_TIMEOUTS;
+        if let Some(silent) = silent.filter(|silent| *silent > silence_max) {
+            let silent_ms = silent.as_millis();
+            return not_ready(format!("no contact with the leader for {silent_ms} ms"));
+        }
+        if !group.has_caught_up() {
+            let lag = group.consensus.lag();
+            return not_ready(format!("{lag} entries behind the leader"));
+        }
+        if leadership.is_me {
+            return Readiness::Ready;
+        }
+        let Some(required) = inner.contact.required_index() else {
+            return not_ready("the leader does not confirm reads".to_owned());
+        };
+        if !group.applied_state.has_reached(required) {
+            return not_ready(format!(
+                "catching up with the leader: entry {} is not applied yet",
+                required.0
+            ));
+        }
+        Readiness::Ready
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.readiness() == Readiness::Ready
+    }
+
+    /// Returns the metrics in the OpenMetrics text format, for Prometheus.
+    #[must_use]
+    pub fn metrics_text(&self) -> String {
+        let mut gauges = gauges(&self.status(), self.is_ready());
+        if let Some(group) = self.inner().formation.group() {
+            gauges.push(free_works(&group.applied_state.image()));
+            let space = group.applied_state.kv_space();
+            gauges.push(Gauge::one(
+                "kv_bytes",
+                "Approximate memory used by etcd keys and their history, in bytes",
+                space.taken_bytes as f64,
+            ));
+            gauges.push(Gauge::one(
+                "kv_quota_bytes",
+                "Memory that etcd keys and their history may use before puts are rejected, in bytes",
+                space.quota_bytes as f64,
+            ));
+        }
+        self.inner().metrics.text(&gauges)
+    }
+}
+
+fn fill(status: &mut Status, group: &Group, peer_table: &PeerTable) {
+    let log = group.consensus.log_progress();
+    if status.fault.is_none() {
+        status.role = group.consensus.role();
+    }
+    status.cluster = Some(group.identity.cluster);
+    status.node = Some(group.identity.node);
+    status.snapshot = log.snapshot;
+    status.purged = log.purged;
+
+    // Of the image like everything beside it, not of Raft's metrics, which come later: replicas are compared by index and digest.
+    let image = group.applied_state.image();
+    status.applied = image.position();
+    // What is applied is committed and in the log, though the metrics may not say so yet.
+    status.committed = log.committed.max(status.applied);
+    status.last_log = log.last.max(status.applied);
+    let counts = image.counts();
+    status.revision = image.revision();
+    status.feature_level = image.feature_level();
+    status.digest = image.digest();
+    status.content_digest = image.content_digest();
+    status.collections = counts.collections;
+    status.partitions = counts.partitions;
+    status.sessions = counts.sessions;
+    status.watchers = group.hub.watchers();
+
+    status.members = group.consensus.latest_members().members;
+    let nodes = status.members.iter().map(|(member, _)| member.node);
+    status.peers = nodes
+        .filter(|node| *node != group.identity.node)
+        .map(|node| {
+            let view = peer_table.peer(node);
+            PeerStatus {
+                node,
+                linked: view.linked.is_some(),
+                round_trip: view.round_trip,
+                matched: log.matched.get(&node).copied(),
+            }
+        })
+        .collect();
+}
+
+/// Adds what an operator should know.
+fn warn(status: &mut Status) {
+    let slowest = status
+        .peers
+        .iter()
+        .filter_map(|peer| peer.round_trip)
+        .max()
+        .unwrap_or_default();
+    let way = slowest + status.flush_p99;
+    let stretch = status.timing.stretch(way);
+    if stretch > STRETCH_WARNING {
+        status.warnings.push(format!(
+            "a round trip and a log flush take {:.1} ms (99th percentile), which is too slow for the \
+             election timeout of {} ms; use a faster disk, or a profile with longer timeouts than {}",
+            way.as_secs_f64() * 1e3,
+            status.timing.election_min.as_millis(),
+            status.profile
+        ));
+    }
+    if status.timing != status.profile.timing() {
+        status.warnings.push(format!(
+            "the timeouts of profile {} were increased to an election timeout of {} ms, because a round \
+             trip and a log flush were slow when this replica started",
+            status.profile,
+            status.timing.election_min.as_millis()
+        ));
+    }
+    for peer in status.peers.iter().filter(|peer| !peer.linked) {
+        let named = match status.members.iter().find(|(member, _)| member.node == peer.node) {
+            Some((member, _)) => format!("{} (node {})", member.name, peer.node),
+            None => format!("node {}", peer.node),
+        };
+        status.warnings.push(format!("{named} cannot be reached"));
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "metrics are doubles")]
+fn free_works(image: &Image) -> Gauge {
+    let free = |kind: &WorkKind| {
+        let count = image.free_works(*kind).take(FREE_WORKS_COUNTED_MAX).count();
+        (
+            format!("kind=\"{}\"", kind.to_string().replace(' ', "_")),
+            count as f64,
+        )
+    };
+    Gauge {
+        name: "free_works",
+        help: "Assignments that no worker holds, by kind; the count stops at 100000",
+        values: WorkKind::ALL.iter().map(free).collect(),
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "metrics are doubles")]
+fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
+    let flag = |value: bool| f64::from(u8::from(value));
+    let index = |value: Option<Index>| value.map_or(-1.0, |index| index.0 as f64);
+    let label = |node: NodeId| format!("node=\"{node}\"");
+    let peers = |value: fn(&PeerStatus) -> Option<f64>| {
+        status
+            .peers
+            .iter()
+            .filter_map(|peer| Some((label(peer.node), value(peer)?)))
+            .collect()
+    };
+    vec![
+        Gauge::one(
+            "is_leader",
+            "1 if this replica is the leader, otherwise 0",
+            flag(status.role == Role::Leader),
+        ),
+        Gauge::one(
+            "is_ready",
+            "1 if this replica is ready, as reported by /readyz, otherwise 0",
+            flag(ready),
+        ),
+        Gauge::one(
+            "has_leader",
+            "1 if this replica knows the current leader, otherwise 0",
+            flag(status.leadership.leader.is_some()),
+        ),
+        Gauge::one(
+            "term",
+            "Highest Raft term that this replica has seen",
+            status.leadership.term.0 as f64,
+        ),
+        Gauge::one(
+            "log_last_index",
+            "Index of the last log entry; -1 if there is none",
+            index(status.last_log),
+        ),
+        Gauge::one(
+            "log_committed_index",
+            "Index of the last entry known to be committed; -1 if there is none",
+            index(status.committed),
+        ),
+        Gauge::one(
+            "log_applied_index",
+            "Index of the last applied entry; -1 if there is none",
+            index(status.applied),
+        ),
+        Gauge::one(
+            "log_snapshot_index",
+            "Index of the last entry in the newest snapshot; -1 if there is none",
+            index(status.snapshot),
+        ),
+        Gauge::one(
+            "log_flush_p50_seconds",
+            "Median duration of recent log flushes",
+            status.flush_p50.as_secs_f64(),
+        ),
+        Gauge::one(
+            "log_flush_p99_seconds",
+            "99th percentile of the duration of recent log flushes",
+            status.flush_p99.as_secs_f64(),
+        ),
+        Gauge::one(
+            "revision",
+            "Current revision of the coordinator metadata",
+            status.revision.0 as f64,
+        ),
+        Gauge::one(
+            "feature_level",
+            "The cluster's feature level",
+            f64::from(status.feature_level),
+        ),
+        Gauge::one(
+            "collections",
+            "Number of collections in all databases",
+            status.collections as f64,
+        ),
+        Gauge::one(
+            "partitions",
+            "Number of partitions in all collections",
+            status.partitions as f64,
+        ),
+        Gauge::one(
+            "sessions",
+            "Number of live worker sessions",
+            status.sessions as f64,
+        ),
+        Gauge::one(
+            "watchers",
+            "Number of metadata watchers on this replica",
+            status.watchers as f64,
+        ),
+        Gauge::one(
+            "boots",
+            "Number of times the data directory has been opened",
+            status.boot_count as f64,
+        ),
+        Gauge {
+            name: "peer_linked",
+            help: "1 if the liveness link to the peer is up, otherwise 0",
+            values: peers(|peer| Some(f64::from(u8::from(peer.linked)))),
+        },
+        Gauge {
+            name: "peer_round_trip_seconds",
+            help: "Median round-trip time on the liveness link to the peer",
+            values: peers(|peer| peer.round_trip.map(|took| took.as_secs_f64())),
+        },
+        Gauge {
+            name: "peer_matched_index",
+            help: "Index of the last entry known to be replicated to the peer; reported by the leader only",
+            values: peers(|peer| peer.matched.map(|matched| matched.0 as f64)),
+        },
+        Gauge::one(
+            "leader_change_seconds",
+            "Duration of the last leader change, as seen by this replica",
+            status
+                .last_change
+                .as_ref()
+                .map_or(0.0, |change| change.took.as_secs_f64()),
+        ),
+    ]
+}

@@ -1,0 +1,106 @@
+//! A bounded FIFO queue that is emptied in batches. Writes, reads and lease requests all use it.
+//!
+//! There is one batching rule: whenever fewer batches than allowed are in flight, everything that waits is sent as the
+//! next batch. No request waits for a timer. Batches grow by themselves as the load rises.
+
+use tokio::sync::mpsc::{self, error::TrySendError};
+
+use crate::base::unavailable::Unavailable;
+
+/// Batches of writes in flight at once, at the leader and at each follower that forwards. With two, one batch can be
+/// replicated while the other is synced or applied. Reads and lease requests have one.
+pub(crate) const WRITE_BATCHES_IN_FLIGHT_MAX: usize = 2;
+
+/// The end of the queue that requests are added to. Cheap to clone.
+pub(crate) struct BatchQueue<T> {
+    sender: mpsc::Sender<T>,
+    what: &'static str,
+}
+
+/// The end of the queue that batches are taken from. Dropping it drops the waiting requests.
+pub(crate) struct Batches<T>(mpsc::Receiver<T>);
+
+/// A queue for `capacity` requests. `what` is the text of the error when it is full.
+pub(crate) fn batch_queue<T>(capacity: usize, what: &'static str) -> (BatchQueue<T>, Batches<T>) {
+    let (sender, receiver) = mpsc::channel(capacity);
+    (BatchQueue { sender, what }, Batches(receiver))
+}
+
+impl<T> Clone for BatchQueue<T> {
+    fn clone(&self) -> Self {
+        Self {
+            sender: self.sender.clone(),
+            what: self.what,
+        }
+    }
+}
+
+impl<T> BatchQueue<T> {
+    /// Adds a request, or rejects it at once.
+    pub(crate) fn join(&self, request: T) -> Result<(), Unavailable> {
+        self.sender.try_send(request).map_err(|error| match error {
+            TrySendError::Full(_) => Unavailable::Overloaded { what: self.what },
+            TrySendError::Closed(_) => Unavailable::Stopped,
+        })
+    }
+}
+
+impl<T> Batches<T> {
+    /// Waits for a request, and takes all that wait. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Vec<T> {
+        self.next_up_to(usize::MAX).await
+    }
+
+    /// Like [`Self::next`], but takes only the oldest `limit` requests.
+    pub(crate) async fn next_up_to(&mut self, limit: usize) -> Vec<T> {
+        let mut batch = Vec::new();
+        if self.0.recv_many(&mut batch, limit).await == 0 {
+            // No sender is left, so the replica is stopping.
+            std::future::pending::<()>().await;
+        }
+        batch
+    }
+
+    /// Appends the requests that have arrived since to a batch that is about to be retried.
+    pub(crate) fn add_to(&mut self, batch: &mut Vec<T>) {
+        let waiting = self.0.len();
+        batch.extend(std::iter::from_fn(|| self.0.try_recv().ok()).take(waiting));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[test]
+    fn batches_keep_the_order_and_leave_at_once() {
+        let (queue, mut batches) = batch_queue(64, "tests");
+        assert_eq!(batches.next().now_or_never(), None);
+        (1..=20).for_each(|request| queue.join(request).unwrap());
+        assert_eq!(batches.next_up_to(3).now_or_never(), Some(vec![1, 2, 3]));
+        assert_eq!(batches.next().now_or_never(), Some((4..=20).collect()));
+        queue.join(21).unwrap();
+        let mut batch = batches
+            .next()
+            .now_or_never()
+            .expect("no wait after a large batch");
+        queue.join(22).unwrap();
+        batches.add_to(&mut batch);
+        assert_eq!(batch, [21, 22]);
+    }
+
+    #[tokio::test]
+    async fn a_full_or_closed_queue_rejects_requests() {
+        let (queue, batches) = batch_queue(1, "tests");
+        let (request, response) = oneshot::channel::<()>();
+        assert_eq!(queue.join(request), Ok(()));
+        let overloaded = Unavailable::Overloaded { what: "tests" };
+        assert_eq!(queue.join(oneshot::channel().0), Err(overloaded));
+        drop(batches);
+        assert!(response.await.is_err(), "dropped with the queue");
+        assert_eq!(queue.join(oneshot::channel().0), Err(Unavailable::Stopped));
+    }
+}

@@ -1,0 +1,9 @@
+//! The request layer: takes writes and reads at any replica, batches them, and brings them to the leader.
+
+pub(crate) mod admission;
+pub(crate) mod batcher;
+pub(crate) mod forward;
+pub(crate) mod messages;
+pub(crate) mod proposer;
+pub(crate) mod read_index;
+pub(crate) mod routing;

@@ -1,0 +1,264 @@
+//! Appends commands to the log in the order in which they arrived, and returns their outcomes.
+//!
+//! Proposals go to Raft in batches ([`super::batcher`]). They are held until their deadline during an election, while a
+//! new leader waits for its first acknowledgement, and while a new cluster agrees on its feature level. A batch is
+//! submitted only after Raft has appended the one before it, so a held proposal is never overtaken.
+//!
+//! A proposal whose outcome is unknown is not retried here. Only its sender can do that, with the same request id.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use quorate_host::Clock;
+use quorate_machine::{Command, RequestId};
+use quorate_types::limits::PROPOSALS_IN_FLIGHT_MAX;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::admission::AdmissionControl;
+use super::batcher::{self, Batches, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
+use crate::base::decided::Decided;
+use crate::base::leadership::Leadership;
+use crate::base::metrics::Metrics;
+use crate::base::unavailable::Unavailable;
+use crate::consensus::{Applied, Consensus, QuorumAck, Results, Submitted};
+
+/// What there is too much of when a proposal is refused for load.
+const IN_FLIGHT: &str = "too many proposals in flight";
+/// While nobody leads, a held proposal looks again at least this often.
+const HOLD_RECHECK: Duration = Duration::from_millis(2);
+
+/// Takes proposals; cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Proposer {
+    queue: batcher::BatchQueue<Queued>,
+    /// For what is not held.
+    first: batcher::BatchQueue<Queued>,
+    admission: AdmissionControl,
+    /// True while this replica leads and no majority answers it.
+    isolated: watch::Receiver<bool>,
+    clock: Arc<dyn Clock>,
+    metrics: Arc<Metrics>,
+}
+
+struct Queued {
+    entry: Bytes,
+    deadline: Instant,
+    outcome: oneshot::Sender<Result<Applied, Unavailable>>,
+}
+
+impl Queued {
+    fn answer(self, outcome: Result<Applied, Unavailable>) {
+        // Nobody listens any more when the caller gave up; the outcome stands all the same.
+        let _ = self.outcome.send(outcome);
+    }
+}
+
+impl Proposer {
+    /// The handle and the task behind it.
+    pub(crate) fn new(
+        consensus: Consensus,
+        leadership: watch::Receiver<Leadership>,
+        settled: watch::Receiver<bool>,
+        clock: Arc<dyn Clock>,
+        metrics: Arc<Metrics>,
+    ) -> (Self, ProposerTask) {
+        let (queue, receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
+        let (first, first_receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
+        let proposer = Self {
+            queue,
+            first,
+            admission: AdmissionControl::new(IN_FLIGHT),
+            isolated: consensus.isolated.clone(),
+            clock,
+            metrics,
+        };
+        (
+            proposer,
+            ProposerTask {
+                consensus,
+                leadership,
+                settled,
+                queue: receiver,
+                first: first_receiver,
+            },
+        )
+    }
+
+    /// The same for what a new cluster does not hold: the raising of its level.
+    pub(crate) fn unheld(&self) -> Self {
+        Self {
+            queue: self.first.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// What a command that is proposed now is stamped with, Unix milliseconds.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.clock.unix_ms()
+    }
+
+    /// Proposes `command` and waits for its outcome.
+    ///
+    /// The command is stamped here, with the wall clock of now.
+    pub(crate) async fn propose(
+        &self,
+        command: &Command,
+        request: Option<RequestId>,
+        deadline: Instant,
+    ) -> Result<Decided, Unavailable> {
+        self.propose_entry(command.encode(self.clock.unix_ms(), request), deadline)
+            .await
+    }
+
+    /// Proposes a command that this replica has encoded and stamped already.
+    pub(crate) async fn propose_entry(
+        &self,
+        entry: Bytes,
+        deadline: Instant,
+    ) -> Result<Decided, Unavailable> {
+        let started = Instant::now();
+        let decided = self.enqueue(entry, deadline).await;
+        self.metrics.proposed(started.elapsed(), &decided);
+        decided
+    }
+
+    async fn enqueue(&self, entry: Bytes, deadline: Instant) -> Result<Decided, Unavailable> {
+        let _place = self.admission.admit(entry.len())?;
+        let (outcome, decided) = oneshot::channel();
+        self.queue.join(Queued {
+            entry,
+            deadline,
+            outcome,
+        })?;
+        let mut isolated = self.isolated.clone();
+        let applied = tokio::select! {
+            biased;
+            decided = timeout_at(deadline, decided) => match decided {
+                Ok(Ok(applied)) => applied?,
+                Ok(Err(_)) | Err(_) => return Err(Unavailable::OutcomeUnknown),
+            },
+            // No majority answers: whoever has one may lead already, and the caller finds out sooner than we do.
+            Ok(_) = isolated.wait_for(|isolated| *isolated) => return Err(Unavailable::OutcomeUnknown),
+        };
+        let outcome = applied.outcome.expect("the entry of a command has an outcome");
+        Ok(Decided {
+            outcome,
+            revision: applied.revision,
+            index: applied.index,
+        })
+    }
+}
+
+/// The task that hands proposals to Raft.
+pub(crate) struct ProposerTask {
+    consensus: Consensus,
+    leadership: watch::Receiver<Leadership>,
+    /// False while the cluster is so new that its members have not agreed on their features.
+    settled: watch::Receiver<bool>,
+    queue: Batches<Queued>,
+    first: Batches<Queued>,
+}
+
+impl ProposerTask {
+    /// Proposes until `stop`; whoever waits for an outcome then has none.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let mut batches = JoinSet::new();
+        loop {
+            // A deposed leader's batches may stay undecided for long. They must not keep later callers from being
+            // redirected.
+            let takes = batches.len() < WRITE_BATCHES_IN_FLIGHT_MAX || !self.leadership.borrow().serving;
+            let is_held = self.is_held();
+            let batch = tokio::select! {
+                batch = self.queue.next(), if takes && !is_held => batch,
+                batch = self.first.next(), if takes => batch,
+                Ok(()) = self.settled.changed(), if is_held => continue,
+                Ok(()) = self.leadership.changed(), if is_held || !takes => continue,
+                Some(_) = batches.join_next() => continue,
+                () = stop.cancelled() => break,
+            };
+            let appended = tokio::select! {
+                biased;
+                appended = self.append(batch) => appended,
+                () = stop.cancelled() => break,
+            };
+            if let Some((batch, results)) = appended {
+                batches.spawn(respond(batch, results));
+            }
+        }
+        batches.shutdown().await;
+    }
+
+    /// Whether proposals wait for a new cluster's features. Not where another replica leads: their callers are sent on.
+    fn is_held(&self) -> bool {
+        let leadership = self.leadership.borrow();
+        !*self.settled.borrow() && (leadership.is_me || leadership.leader.is_none())
+    }
+
+    /// Submits `batch` until Raft appends it. Proposals that arrive meanwhile join its end. Returns `None` if
+    /// all of them have failed.
+    async fn append(&mut self, mut batch: Vec<Queued>) -> Option<(Vec<Queued>, Results)> {
+        let mut acknowledged = QuorumAck::default();
+        while let Some(deadline) = batch.iter().map(|queued| queued.deadline).min() {
+            let entries = batch.iter().map(|queued| queued.entry.clone()).collect();
+            let failure = match self.consensus.submit(entries).await {
+                Submitted::Appended(results) => return Some((batch, results)),
+                Submitted::NotLeader => self.redirect(),
+                Submitted::NoQuorum => None,
+                Submitted::Stopped => Some(Unavailable::Stopped),
+            };
+            if let Some(failure) = failure {
+                for queued in batch {
+                    queued.answer(Err(failure.clone()));
+                }
+                return None;
+            }
+            let is_fresh = {
+                let leadership = self.leadership.borrow();
+                leadership.is_me && !leadership.serving
+            };
+            tokio::select! {
+                _ = timeout(HOLD_RECHECK, self.leadership.changed()) => {}
+                () = self.consensus.quorum_ack_after(acknowledged), if is_fresh => {}
+                () = sleep_until(deadline) => {}
+            }
+            acknowledged = self.consensus.quorum_ack();
+            if !self.is_held() {
+                self.queue.add_to(&mut batch);
+            }
+            let now = Instant::now();
+            for queued in batch.extract_if(.., |queued| queued.deadline <= now || queued.outcome.is_closed())
+            {
+                queued.answer(Err(Unavailable::not_leader(&self.leadership.borrow())));
+            }
+        }
+        None
+    }
+
+    /// The error for a rejected batch if another replica leads. Otherwise the batch is held.
+    fn redirect(&self) -> Option<Unavailable> {
+        let leadership = self.leadership.borrow();
+        let leader = leadership.leader.as_ref()?;
+        (leader.node != self.consensus.me).then(|| Unavailable::not_leader(&leadership))
+    }
+}
+
+/// Responds to the proposals of an appended batch as their results arrive.
+async fn respond(batch: Vec<Queued>, mut results: Results) {
+    let mut waiting = batch.into_iter();
+    while waiting.len() > 0
+        && let Some(ready) = results.next().await
+    {
+        for (result, queued) in ready.into_iter().zip(&mut waiting) {
+            queued.answer(result.ok_or(Unavailable::OutcomeUnknown));
+        }
+    }
+    // The results end early when Raft stops.
+    for queued in waiting {
+        queued.answer(Err(Unavailable::OutcomeUnknown));
+    }
+}

@@ -1,0 +1,128 @@
+//! The leader's read barrier: a round of heartbeats that confirms all waiting reads.
+//!
+//! Reads are held through an election until their deadline, unless another replica is known to lead.
+
+use std::time::Duration;
+
+use quorate_types::limits::READS_WAITING_MAX;
+use quorate_types::{Index, Term};
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::base::leadership::Leadership;
+use crate::base::unavailable::Unavailable;
+use crate::consensus::{Consensus, Unconfirmed};
+use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
+
+/// While nobody leads, waiting reads look again at least this often.
+const HOLD_RECHECK: Duration = Duration::from_millis(5);
+
+type Passed = oneshot::Sender<Result<ConfirmedIndex, Unavailable>>;
+
+/// What a barrier proves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ConfirmedIndex {
+    /// The term in which this replica led.
+    pub(crate) term: Term,
+    /// A state that has applied this index is new enough for the reads that waited, here or at any other replica.
+    pub(crate) index: Index,
+}
+
+/// Asks for barriers; cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ReadBarrier {
+    waiting: BatchQueue<Passed>,
+    leadership: watch::Receiver<Leadership>,
+}
+
+impl ReadBarrier {
+    /// The handle and the task behind it.
+    pub(crate) fn new(
+        consensus: Consensus,
+        leadership: watch::Receiver<Leadership>,
+    ) -> (Self, ReadBarrierTask) {
+        let (waiting, batch_queue) = batch_queue(READS_WAITING_MAX, "too many pending reads");
+        let barrier = Self {
+            waiting,
+            leadership: leadership.clone(),
+        };
+        (
+            barrier,
+            ReadBarrierTask {
+                consensus,
+                leadership,
+                waiting: batch_queue,
+            },
+        )
+    }
+
+    /// Waits until this replica is proven to lead at a moment after this call, and has applied what was committed then.
+    pub(crate) async fn pass(&self, deadline: Instant) -> Result<ConfirmedIndex, Unavailable> {
+        let (passed, outcome) = oneshot::channel();
+        self.waiting.join(passed)?;
+        match timeout_at(deadline, outcome).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(_)) => Err(Unavailable::Stopped),
+            Err(_) => {
+                let leadership = self.leadership.borrow();
+                if leadership.is_me {
+                    Err(Unavailable::TimedOut)
+                } else {
+                    Err(Unavailable::not_leader(&leadership))
+                }
+            }
+        }
+    }
+}
+
+/// The task that runs the rounds.
+pub(crate) struct ReadBarrierTask {
+    consensus: Consensus,
+    leadership: watch::Receiver<Leadership>,
+    waiting: Batches<Passed>,
+}
+
+impl ReadBarrierTask {
+    /// Runs rounds until `stop`.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        loop {
+            let mut round = tokio::select! {
+                round = self.waiting.next() => round,
+                () = stop.cancelled() => return,
+            };
+            let outcome = tokio::select! {
+                outcome = self.confirm(&mut round) => outcome,
+                () = stop.cancelled() => Err(Unavailable::Stopped),
+            };
+            for passed in round {
+                // The reader may have given up.
+                let _ = passed.send(outcome.clone());
+            }
+        }
+    }
+
+    /// One round, repeated through an election. Returns early when all its readers have given up.
+    async fn confirm(&mut self, round: &mut Vec<Passed>) -> Result<ConfirmedIndex, Unavailable> {
+        loop {
+            let unconfirmed = match self.consensus.read_index().await {
+                Ok((term, index)) => return Ok(ConfirmedIndex { term, index }),
+                Err(Unconfirmed::Stopped) => return Err(Unavailable::Stopped),
+                Err(unconfirmed) => unconfirmed,
+            };
+            let leadership = self.leadership.borrow_and_update().clone();
+            let leader = leadership.leader.as_ref();
+            let another_leads = leader.is_some_and(|leader| leader.node != self.consensus.me);
+            if (unconfirmed == Unconfirmed::NotLeader && another_leads) || *self.consensus.isolated.borrow() {
+                return Err(Unavailable::not_leader(&leadership));
+            }
+            // The next attempt also begins after the reads that have arrived meanwhile.
+            self.waiting.add_to(round);
+            round.retain(|passed| !passed.is_closed());
+            if round.is_empty() {
+                return Err(Unavailable::TimedOut);
+            }
+            let _ = timeout(HOLD_RECHECK, self.leadership.changed()).await;
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Checks that this replica can reach a working leader.
+//!
+//! Raft's state does not show that: a follower that is cut off loses every pre-vote and keeps its last leader, and
+//! heartbeats also arrive from a leader that has no majority or that the follower cannot dial. So a follower
+//! regularly requests a read index, as a linearizable read does. The indexes also show whether it keeps up,
+//! whatever the size of the entries.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_store::Store;
+use quorate_types::{Index, Member, NodeId};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::conditional::from_read_index;
+use super::two_node::voted_for;
+use crate::base::leadership::Leadership;
+use crate::base::profile::Timing;
+use crate::consensus::failover::observations::Observations;
+use crate::consensus::transport::call_stream::CallStream;
+use crate::consensus::transport::client::Peers;
+use crate::consensus::transport::wire;
+use crate::requests::messages;
+
+/// As in etcd, which ends streams after three of its default election timeouts without a leader.
+const TIMEOUT_MIN: Duration = Duration::from_secs(3);
+/// A failover by timeout takes about two election timeouts, and must not count as a lost leader.
+const ELECTION_TIMEOUTS: u32 = 4;
+
+/// The result of the checks. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct LeaderContact {
+    /// How long a successful check is valid.
+    timeout: Duration,
+    lost: watch::Sender<bool>,
+    /// The recent successful checks, oldest first: when each ended, and its read index.
+    checks: watch::Sender<VecDeque<(Instant, Index)>>,
+}
+
+impl LeaderContact {
+    pub(crate) fn new(timing: Timing) -> Self {
+        Self {
+            timeout: TIMEOUT_MIN.max(timing.election_max * ELECTION_TIMEOUTS),
+            lost: watch::Sender::new(false),
+            checks: watch::Sender::default(),
+        }
+    }
+
+    /// True while no check has succeeded for longer than a failover takes.
+    pub(crate) fn lost(&self) -> watch::Receiver<bool> {
+        self.lost.subscribe()
+    }
+
+    /// The index that this replica must have applied to be ready, or `None` if no check is valid. It is that of the
+    /// oldest valid check, so that a follower under load may trail the leader by up to the timeout.
+    pub(crate) fn required_index(&self) -> Option<Index> {
+        let checks = self.checks.borrow();
+        let oldest = checks.iter().find(|(at, _)| at.elapsed() < self.timeout);
+        oldest.map(|(_, index)| *index)
+    }
+
+    /// Waits for the next successful check.
+    pub(crate) async fn checked(&self) {
+        // The sender is in `self`, so the channel cannot close.
+        let _ = self.checks.subscribe().changed().await;
+    }
+
+    fn confirmed(&self, index: Index) {
+        self.checks.send_modify(|checks| {
+            checks.retain(|(at, _)| at.elapsed() < self.timeout);
+            checks.push_back((Instant::now(), index));
+        });
+        self.lost.send_if_modified(std::mem::take);
+    }
+}
+
+/// The task that checks.
+pub(crate) struct ContactTask {
+    pub(crate) contact: LeaderContact,
+    /// The pause between two checks. A leader change ends it early.
+    pub(crate) interval: Duration,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) observed: Arc<Observations>,
+    pub(crate) members: watch::Receiver<Vec<Member>>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) requests: CallStream<wire::ReadIndexRequest, wire::ReadIndexResponse>,
+}
+
+impl ContactTask {
+    /// Checks until `stop`.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        tokio::select! {
+            () = self.check_forever() => {}
+            () = stop.cancelled() => {}
+        }
+    }
+
+    async fn check_forever(&mut self) {
+        let contact = self.contact.clone();
+        loop {
+            let mut success = pin!(self.next_success());
+            let in_time = timeout(contact.timeout, &mut success).await;
+            let index = match in_time {
+                Ok(index) => index,
+                Err(_) => {
+                    contact.lost.send_replace(true);
+                    success.await
+                }
+            };
+            contact.confirmed(index);
+        }
+    }
+
+    /// Checks until a check succeeds, and returns its read index.
+    async fn next_success(&mut self) -> Index {
+        loop {
+            tokio::select! {
+                Ok(()) = self.leadership.changed() => {}
+                () = sleep(self.interval) => {}
+            }
+            let leadership = self.leadership.borrow_and_update().clone();
+            // A leader without a majority stops serving by itself, and it has no entries to wait for.
+            if leadership.serving {
+                return Index::default();
+            }
+            // In a one-way partition the leader responds to requests but cannot send entries.
+            let is_heard = self
+                .observed
+                .leader_contact()
+                .is_some_and(|ago| ago < self.contact.timeout);
+            if let Some(leader) = leadership.leader
+                && is_heard
+                && !leadership.is_me
+                && let Some(index) = self.read_index(leader.node).await
+            {
+                return index;
+            }
+        }
+    }
+
+    /// One attempt, so that a replica that is cut off does not redial in a tight loop.
+    async fn read_index(&mut self, leader: NodeId) -> Option<Index> {
+        let member = {
+            let members = self.members.borrow();
+            members.iter().find(|member| member.node == leader)?.clone()
+        };
+        let peer = self.peers.get(&member).ok()?;
+        let limit = self.contact.timeout / 2;
+        let request = wire::ReadIndexRequest {
+            patience_ms: messages::to_patience(limit),
+            vouches: true,
+        };
+        let mut leadership = self.leadership.clone();
+        let mut client = peer.forwarding();
+        let call = |request| async move { client.read_index(request).await };
+        let response = tokio::select! {
+            biased;
+            response = timeout(limit, self.requests.ask(&peer, request, call)) => response.ok()?.ok()?,
+            Ok(()) = leadership.changed() => return None,
+        };
+        let index = from_read_index(response).ok()?.ok()?;
+        index.check(voted_for(&*self.store))
+    }
+}

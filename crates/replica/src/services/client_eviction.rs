@@ -1,0 +1,38 @@
+//! Evicts clients that have long been idle, and the least recently used ones above the limit, with their cached results.
+
+use std::time::Duration;
+
+use quorate_machine::Command;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use super::LeaderServices;
+
+/// Between two looks.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// How long the leader waits for one eviction.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Evicts until `end`.
+pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
+    let mut looks = interval(INTERVAL);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = looks.tick() => {}
+            () = end.cancelled() => return,
+        }
+        let idle = services.applied_state.image().clients_to_evict();
+        if idle.is_empty() {
+            continue;
+        }
+        let count = idle.len();
+        let command = Command::EvictClients { clients: idle };
+        let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        match services.proposer.propose(&command, None, deadline).await {
+            Ok(_) => tracing::info!(clients = count, "evicted idle clients"),
+            // The next look sees what is left.
+            Err(error) => tracing::debug!(%error, "could not evict idle clients"),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Carries lease timers from one leader to the next, so that repeated elections cannot keep a lease alive.
+//!
+//! A new leader starts every timer at its full TTL, because it does not know when the lease was last renewed. It then
+//! asks the previous leader which leases nobody renewed during that whole term, and for how long. It subtracts that idle
+//! time from each lease that it has not renewed itself.
+//!
+//! This never ends a lease early. A leader renews only after it has committed an entry, so the log shows that nobody
+//! else renewed anything between the two. Idle time counts only up to a leader's last read barrier, so it includes no
+//! time after the leader was replaced or lost its majority. If the previous leader has crashed, cannot be reached or is
+//! of an older release, the full TTL stands.
+
+use std::time::Duration;
+
+use quorate_types::Term;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
+
+use super::lease_messages as convert;
+use super::timers::Idle;
+use crate::consensus::term::{LeaderTerm, Succession};
+use crate::consensus::transport::wire;
+use crate::services::LeaderServices;
+
+/// The pause between two read barriers. Up to this much of each term does not count as idle time.
+const CONFIRM_EVERY: Duration = Duration::from_millis(250);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Takes over the previous leader's idle times, and counts idle time for the next leader, until `end`.
+pub(crate) async fn run(services: LeaderServices, term: Term, end: CancellationToken) {
+    let both = async { tokio::join!(inherit(&services, term), confirm(&services, term)) };
+    tokio::select! {
+        _ = both => {}
+        () = end.cancelled() => {}
+    }
+}
+
+async fn confirm(services: &LeaderServices, term: Term) {
+    loop {
+        sleep(CONFIRM_EVERY).await;
+        if !services.leases.awaits_renewals() {
+            return;
+        }
+        let began = Instant::now();
+        let passed = services.barrier.pass(began + CALL_TIMEOUT).await;
+        if passed.is_ok_and(|confirmed| confirmed.term == term) {
+            services.leases.confirmed(began);
+        }
+    }
+}
+
+async fn inherit(services: &LeaderServices, term: Term) {
+    let mine = LeaderTerm {
+        term,
+        leader: services.me,
+    };
+    let succession = *services.succession.borrow();
+    let Some(Succession { previous, .. }) = succession.filter(|succession| succession.next == mine) else {
+        return;
+    };
+    while services.leases.awaits_renewals() {
+        if let Some(idle) = fetch(services, previous).await {
+            services.leases.inherit(&idle);
+            return;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// One attempt. `None` means try again.
+async fn fetch(services: &LeaderServices, previous: LeaderTerm) -> Option<Vec<Idle>> {
+    if previous.leader == services.me {
+        return services.leases.idle_in(previous.term);
+    }
+    let member = {
+        let members = services.members.borrow();
+        members
+            .iter()
+            .find(|member| member.node == previous.leader)
+            .cloned()
+    };
+    let Some(member) = member else {
+        return Some(Vec::new());
+    };
+    let mut client = services.peers.get(&member).ok()?.forwarding();
+    let request = wire::IdleLeasesRequest {
+        term: previous.term.0,
+    };
+    match timeout(CALL_TIMEOUT, client.idle_leases(request)).await.ok()? {
+        Ok(response) => Some(convert::from_idle(response.into_inner())),
+        Err(status) if status.code() == Code::Unimplemented => Some(Vec::new()),
+        Err(status) => {
+            tracing::debug!(%status, "could not get the lease timers of the previous leader");
+            None
+        }
+    }
+}

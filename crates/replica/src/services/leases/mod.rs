@@ -1,0 +1,11 @@
+//! etcd leases and worker sessions. Their timers run on the leader, and only grants and expiries enter the log.
+
+pub(crate) mod forward;
+pub(crate) mod handover;
+pub(crate) mod kv;
+pub(crate) mod lease_messages;
+pub(crate) mod lessor;
+pub(crate) mod orphan_guard;
+pub(crate) mod orphans;
+pub(crate) mod sessions;
+pub(crate) mod timers;

@@ -1,0 +1,132 @@
+//! Opens, resumes, renews and closes worker sessions.
+//!
+//! A resumed session keeps its id and epoch. A session that is rejected as fenced has ended for good, and its worker must
+//! stop working under that epoch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_machine::{Command, LeaseId, OpenSession, Refusal, Reply, Worker};
+use quorate_types::Epoch;
+use quorate_types::limits::OTHERS_FIRST_MS_MAX;
+use tokio::time::Instant;
+
+use super::lessor::Lessor;
+use crate::base::unavailable::Unavailable;
+use crate::requests::proposer::Proposer;
+use crate::requests::read_index::barrier::ReadBarrier;
+use crate::state::applied::AppliedState;
+
+/// A session as its worker holds it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Grant {
+    /// The session.
+    pub session: LeaseId,
+    /// Its fencing number.
+    pub epoch: Epoch,
+    /// Renew at least this often.
+    pub ttl: Duration,
+    /// In what time all sessions are to come back when another replica leads.
+    pub resume_within: Duration,
+}
+
+/// A new leader takes back so many sessions in a second beside all that it has to do then, on two cores that it shares with all others.
+const RESUMED_PER_S: u64 = 5_000;
+
+/// In what time so many sessions are to come back.
+pub(crate) fn resume_within(sessions: u64) -> Duration {
+    let returning_ms = sessions * 1_000 / RESUMED_PER_S;
+    Duration::from_millis(returning_ms.min(OTHERS_FIRST_MS_MAX) + returning_ms)
+}
+
+/// See the module; cheap to clone.
+#[derive(Clone)]
+pub struct Sessions {
+    pub(crate) proposer: Proposer,
+    pub(crate) barrier: ReadBarrier,
+    pub(crate) applied_state: AppliedState,
+    pub(crate) leases: Arc<Lessor>,
+    pub(crate) grace: Duration,
+}
+
+impl Sessions {
+    /// Opens a session; a live one of the same worker is fenced by it.
+    ///
+    /// # Errors
+    /// [`Unavailable`]; after an unknown outcome open again, which fences what may have been opened.
+    pub async fn open(
+        &self,
+        worker: Worker,
+        ttl_ms: u64,
+        deadline: Instant,
+    ) -> Result<Result<Grant, Refusal>, Unavailable> {
+        let command = Command::OpenSession(OpenSession { worker, ttl_ms });
+        let decided = self.proposer.propose(&command, None, deadline).await?;
+        let resume_within = resume_within(self.applied_state.image().counts().sessions);
+        Ok(decided.outcome.map(|reply| match reply {
+            Reply::SessionOpened { session, epoch, .. } => Grant {
+                session,
+                epoch,
+                ttl: Duration::from_millis(ttl_ms),
+                resume_within,
+            },
+            other => unreachable!("opening a session answers with one, not with {other:?}"),
+        }))
+    }
+
+    /// Renews a session, or resumes it after its stream broke: the same thing.
+    ///
+    /// # Errors
+    /// [`Unavailable`]; nothing is known of the session then, ask whoever leads.
+    pub async fn renew(
+        &self,
+        session: LeaseId,
+        epoch: Epoch,
+        deadline: Instant,
+    ) -> Result<Result<Grant, Refusal>, Unavailable> {
+        let arrived = Instant::now();
+        self.barrier.pass(deadline).await?;
+        // The state is as new as the barrier: a session that is not in it is over.
+        let image = self.applied_state.image();
+        if !image.session_is_live(session, epoch) {
+            return Ok(Err(Refusal::SessionFenced { session, epoch }));
+        }
+        match self.leases.renew(session, arrived) {
+            Some(ttl) => Ok(Ok(Grant {
+                session,
+                epoch,
+                ttl,
+                resume_within: resume_within(image.counts().sessions),
+            })),
+            // Alive, and its clock does not run: its expiry is proposed, or this replica leads and has not claimed its
+            // duties yet. Neither may be answered with a renewal; the next attempt will know more.
+            None => Err(Unavailable::NotLeader {
+                term: quorate_types::Term(0),
+                leader: None,
+            }),
+        }
+    }
+
+    /// The session's stream broke: it dies after the grace unless it is renewed. Does nothing on a follower.
+    pub fn suspect(&self, session: LeaseId) {
+        // One that is not there any more has ended.
+        if let Some(lease) = self.applied_state.image().lease(session) {
+            self.leases.suspect(lease, self.grace);
+        }
+    }
+
+    /// Ends a session.
+    ///
+    /// # Errors
+    /// [`Unavailable`]; closing again is harmless.
+    pub async fn close(
+        &self,
+        session: LeaseId,
+        epoch: Epoch,
+        deadline: Instant,
+    ) -> Result<Result<(), Refusal>, Unavailable> {
+        let command = Command::CloseSession(quorate_machine::CloseSession { session, epoch });
+        let decided = self.proposer.propose(&command, None, deadline).await?;
+        Ok(decided.outcome.map(|_| ()))
+    }
+}

@@ -1,0 +1,313 @@
+//! Applies membership changes on the leader, one at a time.
+//!
+//! It also completes a joint change that an earlier leader began, and replaces a voter with the learner of the same name
+//! once that has caught up. A change that is not committed within [`CHANGE_TIMEOUT`] has an unknown outcome.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_machine::{AllocId, Command, Image, Reply};
+use quorate_types::NodeId;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::base::leadership::Leadership;
+use crate::base::unavailable::Unavailable;
+use crate::consensus::membership::pending::{self, Progress};
+use crate::consensus::membership::plan::{self, Admission, Step, View};
+use crate::consensus::membership::{Applicant, JoinError, MemberChange, MemberError, Relocation, relocation};
+use crate::consensus::{Consensus, MembershipEdit};
+use crate::requests::proposer::Proposer;
+use crate::requests::read_index::barrier::ReadBarrier;
+use crate::state::applied::AppliedState;
+
+/// Requests that wait at once; more are told to come again.
+const REQUESTS_MAX: usize = 16;
+/// A change that is not committed within this time is given up; it may still come about.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between two looks at what is left to do.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+type Done<T, E = MemberError> = oneshot::Sender<Result<T, E>>;
+
+enum Request {
+    Admit(Applicant, Done<NodeId, JoinError>),
+    Change(MemberChange, Done<()>),
+}
+
+/// Asks for changes; cheap to clone.
+#[derive(Clone)]
+pub(crate) struct MemberManager(mpsc::Sender<Request>);
+
+impl MemberManager {
+    /// Makes the applicant a learner and gives its node id, once that is committed.
+    pub(crate) async fn admit(&self, applicant: Applicant) -> Result<NodeId, JoinError> {
+        self.ask(|done| Request::Admit(applicant, done)).await
+    }
+
+    /// Changes voters and members, and answers once that is committed.
+    pub(crate) async fn change(&self, change: MemberChange) -> Result<(), MemberError> {
+        self.ask(|done| Request::Change(change, done)).await
+    }
+
+    async fn ask<T, E: From<MemberError>>(
+        &self,
+        request: impl FnOnce(Done<T, E>) -> Request,
+    ) -> Result<T, E> {
+        let (done, outcome) = oneshot::channel();
+        match self.0.try_send(request(done)) {
+            Ok(()) => outcome.await.map_err(|_| MemberError::Stopped)?,
+            Err(mpsc::error::TrySendError::Full(_)) => Err(MemberError::Busy.into()),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(MemberError::Stopped.into()),
+        }
+    }
+}
+
+/// Applies membership changes, one at a time.
+pub(crate) struct MemberManagerTask {
+    pub(crate) consensus: Consensus,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) proposer: Proposer,
+    pub(crate) barrier: ReadBarrier,
+    pub(crate) applied_state: AppliedState,
+}
+
+impl MemberManagerTask {
+    /// Returns the handle, and the future that serves it until `stop`.
+    pub(crate) fn start(self, stop: CancellationToken) -> (MemberManager, impl Future<Output = ()>) {
+        let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+        (MemberManager(sender), self.run(requests, stop))
+    }
+
+    async fn run(self, mut requests: mpsc::Receiver<Request>, stop: CancellationToken) {
+        let mut looks = interval(LOOK_EVERY);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let request = tokio::select! {
+                Some(request) = requests.recv() => Some(request),
+                _ = looks.tick() => None,
+                () = stop.cancelled() => return,
+            };
+            // A change that is under way when the replica stops is finished by whoever leads then.
+            tokio::select! {
+                () = self.serve(request) => {}
+                () = stop.cancelled() => return,
+            }
+        }
+    }
+
+    async fn serve(&self, request: Option<Request>) {
+        // Who asked may have given up; the change stands all the same.
+        match request {
+            Some(Request::Admit(applicant, done)) => _ = done.send(self.admit(&applicant).await),
+            Some(Request::Change(wish, done)) => _ = done.send(self.change(&wish).await),
+            None => self.look().await,
+        }
+    }
+
+    fn serves(&self) -> bool {
+        self.leadership.borrow().serving
+    }
+
+    async fn admit(&self, applicant: &Applicant) -> Result<NodeId, JoinError> {
+        self.finish().await?;
+        let view = self.view()?;
+        let after = match plan::admit(&view, applicant)? {
+            Admission::Member(node) => return Ok(node),
+            Admission::Admit { after } => after,
+        };
+        let reserved = {
+            let state = self.current_state().await?;
+            pending::authorize(
+                &view,
+                &state.pending_members(),
+                applicant,
+                state.kv_auth().is_on(),
+            )?
+        };
+        if !after.is_empty() {
+            self.withdraw(&view, &after).await?;
+            self.write(MembershipEdit::RemoveNodes(after)).await?;
+        }
+        let node = match reserved {
+            Some(node) => node,
+            None => self.new_id(&view).await?,
+        };
+        let member = applicant.member(node);
+        self.write(MembershipEdit::AddNodes(BTreeMap::from([(node, member.clone())])))
+            .await?;
+        tracing::info!(%member, "added a member as a learner");
+        Ok(node)
+    }
+
+    async fn change(&self, wish: &MemberChange) -> Result<(), MemberError> {
+        self.finish().await?;
+        if let Some(wish) = &wish.relocate {
+            self.relocate(wish).await?;
+        }
+        let view = self.view()?;
+        match plan::change(&view, wish)? {
+            Step::Nothing => self.withdraw(&view, &wish.remove).await,
+            Step::HandOver { to } => {
+                if !view.voters.contains(&to) {
+                    tracing::info!(member = %names(&view, &BTreeSet::from([to])), "promoting the next leader");
+                    self.write(MembershipEdit::AddVoterIds(BTreeSet::from([to])))
+                        .await?;
+                }
+                Err(self.hand_over(Some(to)).await)
+            }
+            Step::Change { voters, forget } => {
+                self.withdraw(&view, &wish.remove).await?;
+                tracing::info!(from = %names(&view, &view.voters), to = %names(&view, &voters), "changing the voters");
+                if voters != view.voters {
+                    self.write(MembershipEdit::ReplaceAllVoters(voters.clone()))
+                        .await?;
+                }
+                if !forget.is_empty() {
+                    self.write(MembershipEdit::RemoveNodes(forget)).await?;
+                }
+                tracing::info!(voters = %names(&view, &voters), "membership changed");
+                Ok(())
+            }
+        }
+    }
+
+    /// The state behind a read barrier: a deposed leader must not admit a replica by an old one.
+    async fn current_state(&self) -> Result<Image, MemberError> {
+        let passed = self.barrier.pass(Instant::now() + CHANGE_TIMEOUT).await;
+        let confirmed = passed.map_err(|_| MemberError::NotLeader)?;
+        Ok(self.applied_state.image_with(confirmed.index))
+    }
+
+    /// Removes the pending members among `leaving`.
+    async fn withdraw(&self, view: &View, leaving: &BTreeSet<NodeId>) -> Result<(), MemberError> {
+        let pending = self.applied_state.image().pending_members();
+        for node in pending::withdrawn(view, &pending, leaving) {
+            self.remove_pending(node).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_pending(&self, node: NodeId) -> Result<(), MemberError> {
+        let command = Command::RemovePendingMember { node };
+        match self
+            .proposer
+            .propose(&command, None, Instant::now() + CHANGE_TIMEOUT)
+            .await
+        {
+            Ok(_) => Ok(()),
+            Err(Unavailable::NotLeader { .. }) => Err(MemberError::NotLeader),
+            Err(_) => Err(MemberError::OutcomeUnknown),
+        }
+    }
+
+    async fn relocate(&self, wish: &Relocation) -> Result<(), MemberError> {
+        let view = self.view()?;
+        let Some(member) = relocation::moved(&view, wish)? else {
+            return Ok(());
+        };
+        let answering = relocation::answering(&view, &member, &self.consensus.peers.network()).await;
+        if relocation::step(&view, member.node, &answering)? == relocation::Step::HandOver {
+            return Err(self.hand_over(None).await);
+        }
+        let nodes = BTreeMap::from([(member.node, member.clone())]);
+        self.write(MembershipEdit::SetNodes(nodes)).await?;
+        tracing::info!(%member, "changed a member's address");
+        Ok(())
+    }
+
+    /// Lets another lead, and gives what the caller is told: whoever leads then is asked next.
+    async fn hand_over(&self, to: Option<NodeId>) -> MemberError {
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        match self.consensus.transfers.hand_over(to, deadline).await {
+            Ok(_) => MemberError::NotLeader,
+            Err(error) => {
+                tracing::warn!(%error, "could not transfer leadership, which must happen before this leader is removed or \
+                     changes its address");
+                MemberError::OutcomeUnknown
+            }
+        }
+    }
+
+    /// What no request asks for.
+    async fn look(&self) {
+        if !self.serves() {
+            return;
+        }
+        if let Err(error) = self.advance().await {
+            tracing::debug!(%error, "could not complete a pending membership change; retrying");
+        }
+    }
+
+    async fn advance(&self) -> Result<(), MemberError> {
+        self.finish().await?;
+        let view = self.view()?;
+        if let Some(replacement) = plan::successor(&view) {
+            return self.change(&replacement).await;
+        }
+        let pending = self.applied_state.image().pending_members();
+        match pending::progress(&view, &pending) {
+            Some(Progress::Promote(promotion)) => self.change(&promotion).await,
+            Some(Progress::Complete(node)) => self.remove_pending(node).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Completes a joint change that was left half-way.
+    async fn finish(&self) -> Result<(), MemberError> {
+        if !self.consensus.is_changing_voters() {
+            return Ok(());
+        }
+        if !self.serves() {
+            return Err(MemberError::NotLeader);
+        }
+        // A change to what it leads to already: Raft takes the second step alone.
+        self.write(MembershipEdit::AddVoterIds(BTreeSet::new())).await
+    }
+
+    /// Writes one change; of voters as a joint change in two steps. Removed voters are forgotten.
+    async fn write(&self, change: MembershipEdit) -> Result<(), MemberError> {
+        let written = timeout(CHANGE_TIMEOUT, self.consensus.change_membership(change)).await;
+        written.unwrap_or(Err(MemberError::OutcomeUnknown))
+    }
+
+    /// An id that no replica ever had: the first members have small ones, all others come from the cluster's counter.
+    async fn new_id(&self, view: &View) -> Result<NodeId, MemberError> {
+        let mut count = 1;
+        loop {
+            let deadline = Instant::now() + CHANGE_TIMEOUT;
+            let decided = self
+                .proposer
+                .propose(&Command::AllocId(AllocId { count }), None, deadline)
+                .await;
+            // An id that was allocated and not used is lost, which harms nothing.
+            let Ok(Ok(Reply::IdsAllocated { first, count: given })) = decided.map(|decided| decided.outcome)
+            else {
+                return Err(MemberError::NotLeader);
+            };
+            match plan::fresh_id(view, first + (given - 1)) {
+                Ok(node) => return Ok(node),
+                Err(more) => count = more,
+            }
+        }
+    }
+
+    /// The group as this leader sees it.
+    fn view(&self) -> Result<View, MemberError> {
+        if !self.serves() {
+            return Err(MemberError::NotLeader);
+        }
+        Ok(self.consensus.membership_view())
+    }
+}
+
+/// The names and ids of `nodes`, for log lines.
+fn names(view: &View, nodes: &BTreeSet<NodeId>) -> String {
+    let named = |node: &NodeId| match view.members.get(node) {
+        Some(member) => format!("{} (node {node})", member.name),
+        None => format!("node {node}"),
+    };
+    let names: Vec<String> = nodes.iter().map(named).collect();
+    names.join(", ")
+}

@@ -1,0 +1,109 @@
+//! The leader's services: leases, timestamps, ids, membership changes, planning and compaction.
+//!
+//! [`LeaderServices`] runs the background jobs of one term. Apart from reserving timestamps, none starts before the term's
+//! first entry is applied, and all end before those of a later term start. A job acts only through proposals, so one that
+//! briefly outlives its term does no harm.
+
+pub(crate) mod client_eviction;
+pub(crate) mod compaction;
+pub(crate) mod feature_level;
+pub(crate) mod ids;
+pub(crate) mod leases;
+pub(crate) mod members;
+pub(crate) mod planning;
+pub(crate) mod timestamps;
+
+use std::sync::Arc;
+
+use quorate_types::{Member, NodeId, Term};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::base::leadership::Leadership;
+use crate::base::metrics::PlanningMetrics;
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::consensus::term::Succession;
+use crate::consensus::transport::client::Peers;
+use crate::requests::proposer::Proposer;
+use crate::requests::read_index::barrier::ReadBarrier;
+use crate::state::applied::AppliedState;
+use crate::state::watch::WatchHub;
+use leases::lessor::Lessor;
+use timestamps::TimestampKeeper;
+
+/// What the duties work with.
+#[derive(Clone)]
+pub(crate) struct LeaderServices {
+    pub(crate) me: NodeId,
+    pub(crate) proposer: Proposer,
+    pub(crate) applied_state: AppliedState,
+    pub(crate) hub: WatchHub,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) members: watch::Receiver<Vec<Member>>,
+    pub(crate) barrier: ReadBarrier,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) succession: watch::Receiver<Option<Succession>>,
+    pub(crate) leases: Arc<Lessor>,
+    pub(crate) planning: PlanningMetrics,
+    pub(crate) timestamps: Arc<TimestampKeeper>,
+}
+
+impl LeaderServices {
+    /// Claims and renounces until `stop`.
+    pub(crate) async fn run(self, mut leadership: watch::Receiver<Leadership>, stop: CancellationToken) {
+        loop {
+            let term = tokio::select! {
+                leads = leadership.wait_for(|leadership| leadership.is_me) => match leads {
+                    Ok(leadership) => leadership.term,
+                    Err(_) => return,
+                },
+                () = stop.cancelled() => return,
+            };
+            let (mut services, end) = (JoinSet::new(), CancellationToken::new());
+            let renounced = |leadership: &Leadership| !leadership.is_me || leadership.term != term;
+            self.reserve(term, &mut services, &end);
+            let leader_term = async {
+                let settled = |leadership: &Leadership| leadership.serving || renounced(leadership);
+                if leadership
+                    .wait_for(settled)
+                    .await
+                    .is_ok_and(|now| !renounced(&now))
+                {
+                    self.claim(term, &mut services, &end);
+                    let _ = leadership.wait_for(renounced).await;
+                }
+            };
+            tokio::select! {
+                () = leader_term => {}
+                () = stop.cancelled() => {}
+            }
+            self.renounce(term, services, end).await;
+        }
+    }
+
+    /// Begins with the time for timestamps, before the term's first entry is applied: so the reservation is committed right behind that
+    /// entry, and callers wait no longer than writers do.
+    fn reserve(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
+        self.timestamps.claim(term, &self.applied_state.image());
+        services.spawn(timestamps::run(self.clone(), end.clone()));
+    }
+
+    fn claim(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
+        tracing::info!(term = term.0, "starting the leader's background tasks");
+        self.leases.claim(term, &self.applied_state.image());
+        services.spawn(leases::lessor::run(self.clone(), term, end.clone()));
+        services.spawn(leases::handover::run(self.clone(), term, end.clone()));
+        services.spawn(client_eviction::run(self.clone(), end.clone()));
+        services.spawn(feature_level::run(self.clone(), end.clone()));
+        services.spawn(planning::run(self.clone(), end.clone()));
+    }
+
+    async fn renounce(&self, term: Term, mut services: JoinSet<()>, end: CancellationToken) {
+        tracing::info!(term = term.0, "stopping the leader's background tasks");
+        self.leases.renounce();
+        self.timestamps.renounce();
+        end.cancel();
+        while services.join_next().await.is_some() {}
+    }
+}

@@ -1,0 +1,66 @@
+//! Remembers the digest of the state at each multiple of [`EVERY`] entries, for comparison between replicas.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use quorate_types::Index;
+
+/// A digest is remembered at each multiple of this many entries.
+const EVERY: u64 = 1_024;
+/// Digests that are remembered: replicas compare while the slowest is at most this many steps behind.
+const KEPT: usize = 64;
+
+/// See `quorate_machine::Image::digest`.
+pub(crate) type Digest = u128;
+
+/// The digests of the last fixed indexes.
+#[derive(Debug, Default)]
+pub(crate) struct Digests(Mutex<BTreeMap<Index, Digest>>);
+
+impl Digests {
+    /// Notes the digest after the entry at `index`, if that is one of the fixed ones.
+    pub(crate) fn note(&self, index: Index, digest: impl FnOnce() -> Digest) {
+        if !index.0.is_multiple_of(EVERY) {
+            return;
+        }
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.insert(index, digest());
+        if kept.len() > KEPT {
+            kept.pop_first();
+        }
+    }
+
+    /// The digest after the entry at `index`, if it is remembered.
+    pub(crate) fn at(&self, index: Index) -> Option<Digest> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&index)
+            .copied()
+    }
+
+    pub(crate) fn latest(&self) -> Option<(Index, Digest)> {
+        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.last_key_value().map(|(index, digest)| (*index, *digest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_fixed_indexes_are_remembered_and_not_for_ever() {
+        let digests = Digests::default();
+        digests.note(Index(EVERY + 1), || unreachable!("not a fixed index"));
+        for step in 0..=KEPT as u64 {
+            digests.note(Index(step * EVERY), || Digest::from(step));
+        }
+        assert_eq!(digests.at(Index(0)), None, "forgotten");
+        assert_eq!(digests.at(Index(EVERY)), Some(1));
+        assert_eq!(
+            digests.latest().map(|(index, _)| index),
+            Some(Index(KEPT as u64 * EVERY))
+        );
+    }
+}

@@ -1,0 +1,6 @@
+//! The state that this replica has applied: images for readers, watches, the quota and digests.
+
+pub(crate) mod applied;
+pub(crate) mod digests;
+pub(crate) mod quota;
+pub(crate) mod watch;

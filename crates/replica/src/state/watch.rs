@@ -1,0 +1,263 @@
+//! Watches of the coordinator metadata, which can be resumed on any replica.
+//!
+//! A watcher gets each change once and in order, and only after readers of this replica can see it. There is no queue for
+//! each watcher: one that is behind reads pages of the replicated history, and is cancelled if that has been compacted.
+//! A slow watcher therefore delays nothing.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use quorate_machine::ChangeSet;
+use quorate_types::Revision;
+use quorate_types::limits::WATCHERS_MAX;
+use tokio::sync::watch;
+
+use super::applied::AppliedState;
+use crate::base::unavailable::Unavailable;
+
+/// Change sets that are read from history at once: bounds what one watcher holds in memory.
+const HISTORY_PAGE: usize = 256;
+
+/// Gives out watchers, at most [`WATCHERS_MAX`]; cheap to clone.
+#[derive(Clone)]
+pub(crate) struct WatchHub {
+    applied_state: AppliedState,
+    seats: Arc<AtomicUsize>,
+}
+
+/// One watch.
+pub struct Watcher {
+    next: Revision,
+    applied_state: AppliedState,
+    announced: watch::Receiver<Revision>,
+    /// Read from history and not delivered yet.
+    page: VecDeque<Arc<ChangeSet>>,
+    _seat: Seat,
+}
+
+/// Why a watch cannot go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Cancelled {
+    /// Read the state and watch from its revision.
+    #[error("changes below revision {floor} are no longer kept; read the state again and watch from there")]
+    Compacted {
+        /// The first revision that is still kept.
+        floor: Revision,
+    },
+    /// Watch at another replica.
+    #[error("this replica has stopped; resume the watch on another one")]
+    Stopped,
+}
+
+impl WatchHub {
+    pub(crate) fn new(applied_state: AppliedState) -> Self {
+        Self {
+            applied_state,
+            seats: Arc::default(),
+        }
+    }
+
+    /// Watchers now.
+    pub(crate) fn watchers(&self) -> usize {
+        self.seats.load(Ordering::Relaxed)
+    }
+
+    /// A watcher that begins with the changes of revision `from`.
+    pub(crate) fn watch(&self, from: Revision) -> Result<Watcher, Unavailable> {
+        let seat = Seat(Arc::clone(&self.seats));
+        if self.seats.fetch_add(1, Ordering::Relaxed) >= WATCHERS_MAX {
+            // Dropping the seat gives the place back.
+            return Err(Unavailable::Overloaded { what: "watchers" });
+        }
+        Ok(Watcher {
+            next: from,
+            announced: self.applied_state.subscribe(),
+            applied_state: self.applied_state.clone(),
+            page: VecDeque::new(),
+            _seat: seat,
+        })
+    }
+}
+
+impl Watcher {
+    /// The revision that comes next.
+    #[must_use]
+    pub fn next_revision(&self) -> Revision {
+        self.next
+    }
+
+    /// Everything that this replica has announced is delivered.
+    #[must_use]
+    pub fn is_synced(&self) -> bool {
+        self.page.is_empty() && self.next > *self.announced.borrow()
+    }
+
+    /// Everything that this replica has announced is delivered, and it is not behind the watcher, who may come from another one.
+    #[must_use]
+    pub fn is_abreast(&self) -> bool {
+        self.page.is_empty() && self.next == self.announced.borrow().next()
+    }
+
+    /// Waits for the next change set. Cancel-safe: a dropped call loses nothing.
+    ///
+    /// # Errors
+    /// [`Cancelled`]; the watcher is of no further use then.
+    pub async fn next(&mut self) -> Result<Arc<ChangeSet>, Cancelled> {
+        loop {
+            if let Some(change_set) = self.page.pop_front() {
+                self.next = change_set.revision.next();
+                return Ok(change_set);
+            }
+            let next = self.next;
+            self.announced
+                .wait_for(|announced| *announced >= next)
+                .await
+                .map_err(|_| Cancelled::Stopped)?;
+            self.read_page()?;
+        }
+    }
+
+    fn read_page(&mut self) -> Result<(), Cancelled> {
+        let image = self.applied_state.image();
+        let history = image
+            .history(self.next)
+            .map_err(|compacted| Cancelled::Compacted {
+                floor: compacted.floor,
+            })?;
+        self.page.extend(history.take(HISTORY_PAGE));
+        if self.page.is_empty() {
+            // The image is at or past `next`, and below the floor was told above: this should not be.
+            tracing::warn!(
+                next = self.next.0,
+                head = image.revision().0,
+                floor = image.history_floor().0,
+                announced = self.announced.borrow().0,
+                changes = image.counts().history_changes,
+                "a watcher's next revision is missing from the history; cancelling the watch"
+            );
+            return Err(Cancelled::Compacted {
+                floor: image.revision().next(),
+            });
+        }
+        Ok(())
+    }
+}
+
+/// A watcher's place among [`WATCHERS_MAX`].
+#[derive(Debug)]
+struct Seat(Arc<AtomicUsize>);
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+
+    use quorate_machine::{Command, CreateDatabase, Machine};
+    use quorate_types::Index;
+
+    use super::*;
+
+    fn create(machine: &mut Machine, numbers: std::ops::Range<u64>) {
+        for number in numbers {
+            let create = Command::CreateDatabase(CreateDatabase {
+                name: format!("d{number}"),
+                properties: Default::default(),
+            });
+            let entry = create.encode(number + 1, None);
+            machine.apply(Index(number), &entry).expect("applies");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_that_arrives_has_what_a_watcher_waits_for() {
+        let applied_state = AppliedState::new(Machine::genesis());
+        create(&mut applied_state.machine(), 0..10);
+        applied_state.publish();
+        applied_state.announce();
+        let known = *applied_state.subscribe().borrow();
+        let mut watcher = WatchHub::new(applied_state.clone())
+            .watch(known.next())
+            .expect("a seat");
+        assert!(watcher.is_synced());
+
+        let mut ahead = Machine::genesis();
+        create(&mut ahead, 0..50);
+        let records = ahead
+            .image()
+            .snapshot_records()
+            .map(Ok::<_, std::convert::Infallible>);
+        *applied_state.machine() = Machine::restore_own(records).expect("restores");
+        applied_state.publish();
+        applied_state.announce();
+        for number in 1..=40 {
+            let set = watcher.next().await.expect("is kept");
+            assert_eq!(set.revision.0, known.0 + number);
+        }
+        assert!(watcher.is_synced());
+    }
+
+    /// Watchers come at any moment with a revision that is kept: a race, so it is run many times.
+    #[test]
+    fn what_is_kept_is_delivered_to_whoever_comes() {
+        const BATCHES: u64 = 100_000;
+        let applied_state = AppliedState::new(Machine::genesis());
+        let hub = WatchHub::new(applied_state.clone());
+        let over = AtomicBool::new(false);
+        let runtime = || {
+            tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .build()
+                .expect("starts")
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    runtime().block_on(async {
+                        let mut turn = 0;
+                        while !over.load(Ordering::Relaxed) {
+                            turn += 1;
+                            let known = *applied_state.subscribe().borrow();
+                            let from = Revision((known.0 + 1).saturating_sub(turn % 3).max(1));
+                            let mut watcher = hub.watch(from).expect("a seat");
+                            for number in 0..turn % 20 {
+                                let next = watcher.next();
+                                let next =
+                                    tokio::time::timeout(std::time::Duration::from_millis(100), next).await;
+                                match next {
+                                    Ok(Ok(set)) => assert_eq!(set.revision.0, from.0 + number),
+                                    // A thread that the machine holds up for a tenth of a second comes too late indeed.
+                                    Ok(Err(why)) => {
+                                        let floor = applied_state.image().history_floor();
+                                        assert!(
+                                            floor.0 > from.0 + number,
+                                            "{} is kept: {why}",
+                                            from.0 + number
+                                        );
+                                        break;
+                                    }
+                                    Err(_) => break,
+                                }
+                            }
+                        }
+                    });
+                });
+            }
+            let mut index = 0;
+            for batch in 0..BATCHES {
+                for _ in 0..=batch % 3 {
+                    create(&mut applied_state.machine(), index..index + 1);
+                    index += 1;
+                }
+                applied_state.publish();
+                applied_state.announce();
+            }
+            over.store(true, Ordering::Relaxed);
+        });
+    }
+}
