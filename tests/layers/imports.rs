@@ -21,10 +21,22 @@ pub(crate) struct ImportGraph {
 }
 
 impl ImportGraph {
-    /// Reads the crate whose `lib.rs` is in `source_dir`.
+    /// Reads the crate whose `lib.rs` is in `source_dir`, or the module whose `mod.rs` is. The module must be directly
+    /// below `src`. It is treated like a crate root, and imports from outside it are ignored.
     pub(crate) fn read(source_dir: &Path) -> Self {
         let mut scan = Scan::default();
-        scan.file(&source_dir.join("lib.rs"), &[]);
+        let mut root = source_dir.join("lib.rs");
+        if !root.exists() {
+            root.set_file_name("mod.rs");
+            scan.root = vec![
+                source_dir
+                    .file_name()
+                    .expect("a name")
+                    .to_string_lossy()
+                    .into_owned(),
+            ];
+        }
+        scan.file(&root, &[]);
         let mut edges = BTreeMap::new();
         for (importer, name, file) in &scan.root_names_used {
             let imported = match scan.root_imports.get(name) {
@@ -67,6 +79,8 @@ impl ImportGraph {
 
 #[derive(Default)]
 struct Scan {
+    /// The path from the crate root to the module that is scanned.
+    root: Vec<String>,
     modules: BTreeSet<String>,
     /// Each name that the crate root imports or re-exports, and the module or crate that it comes from.
     root_imports: BTreeMap<String, String>,
@@ -130,7 +144,7 @@ impl Scan {
                 _ if !module.is_empty() && (is(token, "crate") || is(token, "super")) => {
                     rest = &tokens[tokens.len() - after.len() - 1..];
                     for (path, _) in expand(&mut rest) {
-                        let name = name_in_root(&path, module.len());
+                        let name = name_in_root(&path, &self.root, module);
                         let used = name.map(|name| (module[0].clone(), name, file.to_owned()));
                         self.root_names_used.extend(used);
                     }
@@ -199,14 +213,16 @@ fn expand(tokens: &mut &[TokenTree]) -> Vec<(Vec<String>, String)> {
     name.map(|name| (path, name)).into_iter().collect()
 }
 
-/// The name that `path` looks up in the crate root, if any, when it is written `depth` modules below the root.
-fn name_in_root(path: &[String], mut depth: usize) -> Option<String> {
+/// The name that `path` looks up in `root`, if any, when it is written in `module` below that root.
+fn name_in_root(path: &[String], root: &[String], module: &[String]) -> Option<String> {
+    let mut absolute = [root, module].concat();
     for part in path {
         match part.as_str() {
-            "crate" => depth = 0,
-            "super" => depth = depth.saturating_sub(1),
-            _ => return (depth == 0).then(|| part.clone()),
+            "crate" => absolute.clear(),
+            "super" => _ = absolute.pop(),
+            _ => absolute.push(part.clone()),
         }
     }
-    (depth == 0).then(|| "self".to_owned())
+    let name = absolute.strip_prefix(root)?.first();
+    Some(name.map_or("self", String::as_str).to_owned())
 }

@@ -1,6 +1,6 @@
 //! Which top-level module of a crate may import which.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::imports::ImportGraph;
 
@@ -25,6 +25,21 @@ const MODULE_ORDER: &[(&str, &[&str])] = &[
         // The rules.
         "maintenance", "placement", "resource_groups", "drain", "misplaced", "balance",
         "explain",
+    ]),
+    ("replica/src", &["base", "state", "consensus", "requests", "services", "backup", "recover", "replica"]),
+    ("replica/src/base", &[
+        "profile", "config", "fault", "tasks", "leadership", "unavailable", "decided", "metrics",
+    ]),
+    ("replica/src/state", &["quota", "applied", "digests", "watch"]),
+    ("replica/src/consensus", &[
+        "term", "raft", "transport", "liveness", "failover", "membership", "divergence", "leader_tracker",
+        "handle", "inbound", "start",
+    ]),
+    ("replica/src/requests", &[
+        "admission", "batcher", "messages", "routing", "proposer", "read_index", "forward",
+    ]),
+    ("replica/src/replica", &[
+        "group", "formation", "peer_server", "shared", "assemble", "start", "handle", "auth", "backups", "status",
     ]),
 ];
 
@@ -57,6 +72,50 @@ fn modules_import_only_lower_modules() {
         found.extend(violations.iter().map(|line| format!("{source_dir}: {line}")));
     }
     assert!(found.is_empty(), "see MODULE_ORDER:\n{}", found.join("\n"));
+}
+
+/// The Rust files in `directory` and below it that use openraft.
+fn users_of_openraft(directory: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory).expect("a directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            found.extend(users_of_openraft(&path));
+        } else {
+            let text = std::fs::read_to_string(&path).expect("a text file");
+            if text.contains("openraft::") || text.contains("openraft_rt::") {
+                found.push(path);
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn only_the_consensus_layer_uses_openraft() {
+    let source_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/replica/src");
+    let (inside, outside): (Vec<_>, Vec<_>) = users_of_openraft(&source_dir)
+        .into_iter()
+        .partition(|file| file.starts_with(source_dir.join("consensus")));
+    assert!(!inside.is_empty() && outside.is_empty(), "{outside:?}");
+}
+
+#[test]
+fn a_cycle_inside_a_module_is_found() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let layer = directory.path().join("layer");
+    std::fs::create_dir(&layer).expect("a directory");
+    for (file, text) in [
+        ("mod.rs", "mod low; mod high;"),
+        ("low.rs", "use crate::layer::high::Top;"),
+        ("high.rs", "use super::low::Bottom; use crate::other::Outside;"),
+    ] {
+        std::fs::write(layer.join(file), text).expect("a file");
+    }
+    assert_eq!(
+        violations(&layer, &["low", "high"]),
+        ["cycle low -> high -> low: low.rs uses crate::high"]
+    );
 }
 
 /// Checks a crate of three modules, in which `high` imports `middle`, after replacing one of its files.
