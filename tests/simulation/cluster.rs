@@ -185,6 +185,14 @@ impl Host {
                     self.name, seen.term, seen.serving
                 );
                 self.oracle.note(now(), &what);
+                if seen.serving
+                    && replica
+                        .status()
+                        .last_change
+                        .is_some_and(|change| followed_a_suspicion(&change))
+                {
+                    self.oracle.note(now(), ELECTED_ON_SUSPICION);
+                }
                 // Whoever leads knows for certain why.
                 if self.shape.spares_leaders && seen.serving {
                     self.blame(coordinator);
@@ -210,6 +218,13 @@ impl Host {
             sleep(LOOK).await;
         }
     }
+}
+
+/// Marks a leader change by the failure detector in the trace.
+const ELECTED_ON_SUSPICION: &str = "elected after a suspicion";
+
+fn followed_a_suspicion(change: &LeaderChange) -> bool {
+    change.reason == ChangeReason::Timeout && change.steps.iter().any(|(step, _)| step.name() == "witnessed")
 }
 
 /// Runs one seed.
@@ -382,6 +397,10 @@ fn verdict(account: Account, faults: &BTreeMap<&'static str, u64>, shape: Shape)
         (runs, 1),
         (report::SECONDS, phases::ends().as_secs()),
         (report::TERMS, terms),
+        (
+            report::SUSPICIONS,
+            trace.matches(ELECTED_ON_SUSPICION).count() as u64,
+        ),
         (report::WRITES, acknowledged),
         (report::READS, reads),
         (report::CALLS, calls),

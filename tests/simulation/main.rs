@@ -161,9 +161,10 @@ fn run_one(seed: u64) -> ExitCode {
 
 fn summary(done: &Done) -> String {
     format!(
-        "{} faults, {} terms, {} writes acknowledged, {} calls without an answer, {} reads and {} of etcd's calls checked",
+        "{} faults, {} terms ({} after a suspicion), {} writes acknowledged, {} calls without an answer, {} reads and {} of etcd's calls checked",
         done.faults_in_all(),
         done.of(report::TERMS),
+        done.of(report::SUSPICIONS),
         done.of(report::WRITES),
         done.of(report::UNKNOWN),
         done.of(report::READS),

@@ -16,6 +16,7 @@ pub(crate) const RUNS_OF_3: &str = "runs of three replicas";
 pub(crate) const RUNS_OF_5: &str = "runs of five replicas";
 pub(crate) const SECONDS: &str = "simulated seconds";
 pub(crate) const TERMS: &str = "terms with a leader";
+pub(crate) const SUSPICIONS: &str = "leaders replaced by the failure detector";
 pub(crate) const WRITES: &str = "writes acknowledged";
 pub(crate) const READS: &str = "reads checked";
 pub(crate) const CALLS: &str = "calls through etcd's API judged";
@@ -23,8 +24,8 @@ pub(crate) const UNKNOWN: &str = "calls without an answer";
 pub(crate) const TWICE: &str = "seeds that ran twice and left the same trace";
 
 /// The order of the page.
-const ROWS: [&str; 9] = [
-    RUNS_OF_3, RUNS_OF_5, SECONDS, TERMS, WRITES, READS, CALLS, UNKNOWN, TWICE,
+const ROWS: [&str; 10] = [
+    RUNS_OF_3, RUNS_OF_5, SECONDS, TERMS, SUSPICIONS, WRITES, READS, CALLS, UNKNOWN, TWICE,
 ];
 
 /// How much of what was done, by one run or by many.

@@ -28,6 +28,9 @@ const RECOVERY_PATIENCE: Duration = Duration::from_secs(30);
 /// After the recovery the writes are looked at for so long before the member comes back: a second silence would count.
 const TAIL: Duration = Duration::from_millis(200);
 
+/// A leader that resumes sooner counts as falsely suspected, and the failure detector backs off for the next round.
+const FROZEN_MIN: Duration = Duration::from_secs(1);
+
 /// What a round showed.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
@@ -111,6 +114,9 @@ pub(crate) async fn run(
     let goes_on = open.wait_for(|records| first_ack_from_ns(records.writes(), end_ns));
     // Whoever does not answer here has no gap that would be believed, or is found out when the records are checked.
     let _ = timeout(RECOVERY_PATIENCE, goes_on).await;
+    if fault == Fault::Stop {
+        sleep(FROZEN_MIN.saturating_sub(Duration::from_nanos(now_ns() - fault_ns))).await;
+    }
     system.repair(fault, before.leader)?;
     let after = system.settle(patience).await?;
     let records = open.finish().await?;

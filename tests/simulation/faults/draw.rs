@@ -37,6 +37,14 @@ impl Faults {
             false => self.rng.random_range(0..100),
         };
         let (what, broken) = match roll {
+            // About as long as the failure detector's threshold, so that a leader returns before, during or after its replacement.
+            0..=7 if !spares_network => {
+                for other in self.others(host, false) {
+                    sim.hold(name, other);
+                }
+                until = now + Duration::from_millis(self.rng.random_range(60..250));
+                (format!("{name} is briefly silent"), Broken::Held(host))
+            }
             0..=21 if may_go_down => {
                 self.kill(sim, host);
                 (format!("{name} is killed"), Broken::Killed(host))

@@ -34,7 +34,7 @@ pub enum ChangeReason {
     Formation,
     /// A majority saw the old leader's process end.
     Crash,
-    /// The old leader's heartbeats stopped, and the election timeout passed.
+    /// The old leader went silent: a majority suspected it, or the election timeout passed.
     Timeout,
     /// The old leader transferred leadership.
     Transfer,

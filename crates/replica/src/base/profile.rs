@@ -55,6 +55,19 @@ impl Profile {
 }
 
 impl Timing {
+    /// The shortest silence after which a follower suspects the leader. Busy hosts pause a process for tens of milliseconds
+    /// whatever the network, so only a shorter election timeout takes it below 100 ms.
+    pub(crate) fn suspicion_min(&self) -> Duration {
+        (self.heartbeat * 2)
+            .max(Duration::from_millis(100))
+            .min(self.election_min)
+    }
+
+    /// The interval at which a follower probes the leader.
+    pub(crate) fn probe_interval(&self) -> Duration {
+        self.suspicion_min() / 5
+    }
+
     /// Stretched by a whole factor, when `way` (a round trip and a flush, 99th percentile) asks for more room.
     #[must_use]
     pub fn stretched_for(self, way: Duration) -> Self {

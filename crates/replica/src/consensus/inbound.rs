@@ -105,6 +105,7 @@ impl Consensus {
             leader_term,
             boot,
             last: report.last.map(convert::from_position),
+            is_suspicion: report.suspicion,
         };
         if self.crash_reports.try_send(report).is_err() {
             tracing::warn!(
@@ -182,6 +183,9 @@ fn appends(
                     if let Some(leader_term) = leader_term_of(&request.vote) {
                         observed.leader_committed(request.leader_commit.map_or(0, |last| last.index()));
                         observed.leader_runs(leader_term, boot);
+                        if let Some(until) = observed.bound_until(leader_term) {
+                            tokio::time::sleep_until(until).await;
+                        }
                     }
                     Some((request, (requests, observed, open)))
                 }

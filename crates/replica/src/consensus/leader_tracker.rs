@@ -65,7 +65,7 @@ impl LeadershipTask {
                 let leads = server.state == ServerState::Leader && !*self.isolated.borrow_and_update();
                 let is_me = leads && alive.is_some_and(|leader_term| leader_term.leader == self.me);
                 let chosen = || {
-                    let (handed_over, died) = (self.observed.transfer_by(self.me), self.observed.died());
+                    let (handed_over, died) = (self.observed.transfer_by(self.me), self.observed.failed());
                     chosen(self.me, &server.vote, membership, handed_over, died)
                 };
                 (

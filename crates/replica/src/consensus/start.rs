@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::divergence;
 use super::failover::crash::{CrashElection, DownReport};
+use super::failover::detector::FailureDetector;
 use super::failover::observations::Observations;
 use super::failover::self_check::SelfCheck;
 use super::failover::timeline::Timeline;
@@ -170,6 +171,14 @@ impl Setup<'_> {
             isolated,
         };
         self.tasks.spawn(self_check.run(self.tasks.stop()));
+        let detector = FailureDetector {
+            me: *me,
+            raft: raft.clone(),
+            peer_table: Arc::clone(self.peer_table),
+            observed: Arc::clone(observed),
+            timing: self.timing,
+        };
+        self.tasks.spawn(detector.run(self.tasks.stop()));
         let crash = CrashElection {
             me: *me,
             raft: raft.clone(),
@@ -177,7 +186,7 @@ impl Setup<'_> {
             peers: Arc::clone(&consensus.peers),
             observed: Arc::clone(observed),
             timeline,
-            valid_for: self.timing.election_max,
+            timing: self.timing,
         };
         self.tasks.spawn(crash.run(reported, self.tasks.stop()));
     }

@@ -20,4 +20,5 @@ mod paused;
 mod planning;
 mod reads;
 mod relocation;
+mod silent;
 mod timestamps;

@@ -1,10 +1,8 @@
-//! The crash election: from the evidence of a death to a candidate, in one exchange between the witnesses.
+//! The fast election: reports a crashed or silent leader to the other voters, and elects when a majority agrees.
 //!
-//! See [`crate::consensus::failover`]. This file is the part with effects; who may act and who runs is decided in
-//! [`super::witness`]. A crash election is openraft's own leadership transfer, started by ourselves on behalf of a dead
-//! leader: `handle_transfer_leader` with the vote that this node holds lets go of its lease and, for the chosen one,
-//! starts an ordinary election. A call with a vote that is no longer current does nothing, so a late decision is
-//! harmless.
+//! [`super::witness`] makes the decision. The election is openraft's leadership transfer, started on behalf of the failed
+//! leader: `handle_transfer_leader` ends this replica's lease and, on the candidate, starts an ordinary election. It does
+//! nothing once the vote has changed, so a late decision is harmless.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -23,6 +21,7 @@ use super::observations::Observations;
 use super::timeline::Timeline;
 use super::witness::{Decision, Report, Witnesses};
 use crate::base::leadership::Step;
+use crate::base::profile::Timing;
 use crate::consensus::raft::membership::name_of;
 use crate::consensus::raft::types::{self, Raft, current_vote, leader_term_of};
 use crate::consensus::term::LeaderTerm;
@@ -42,6 +41,8 @@ pub(crate) struct DownReport {
     /// The run that died.
     pub(crate) boot: BootId,
     pub(crate) last: Option<Position>,
+    /// The reporter only suspects the leader, because it is silent.
+    pub(crate) is_suspicion: bool,
 }
 
 /// What the task works with.
@@ -52,15 +53,14 @@ pub(crate) struct CrashElection {
     pub(crate) peers: Arc<Peers>,
     pub(crate) observed: Arc<Observations>,
     pub(crate) timeline: Arc<Timeline>,
-    /// One election timeout: how long a notice counts.
-    pub(crate) valid_for: Duration,
+    pub(crate) timing: Timing,
 }
 
 impl CrashElection {
     /// Watches for the leader's death until `stop`.
     pub(crate) async fn run(self, mut reports: mpsc::Receiver<DownReport>, stop: CancellationToken) {
         let started = Instant::now();
-        let mut witnesses = Witnesses::new(self.me, self.valid_for);
+        let mut witnesses = Witnesses::new(self.me);
         let mut changes = self.observed.subscribe();
         let mut notices = JoinSet::new();
         loop {
@@ -73,12 +73,13 @@ impl CrashElection {
                         peer = %name_of(&self.raft, notice.from),
                         leader = %name_of(&self.raft, notice.leader_term.leader),
                         term = notice.leader_term.term.0,
-                        "a peer reports that the leader crashed"
+                        "a peer reports that the leader has failed"
                     );
-                    let DownReport { from, leader_term, last, boot } = notice;
+                    let DownReport { from, leader_term, last, boot, is_suspicion } = notice;
                     // A notice about another run than the one that leads here would speak of a different death.
                     if self.observed.run_of(leader_term).is_none_or(|run| run == boot) {
-                        witnesses.report(started.elapsed(), Report { from, leader_term, last });
+                        let valid_for = self.valid_for(is_suspicion);
+                        witnesses.report(started.elapsed(), Report { from, leader_term, last, valid_for });
                     }
                 }
                 Some(_) = notices.join_next() => continue,
@@ -102,7 +103,16 @@ impl CrashElection {
         notices.shutdown().await;
     }
 
-    /// Reports or withdraws what our own link says about `leader_term`.
+    /// How long a report counts. A suspicion is renewed while the silence lasts. It counts for half of the time for which it
+    /// binds its sender, which leaves the other half for the election.
+    fn valid_for(&self, is_suspicion: bool) -> Duration {
+        match is_suspicion {
+            true => self.timing.suspicion_min() / 2,
+            false => self.timing.election_max,
+        }
+    }
+
+    /// Reports this replica's own evidence about the leader, or withdraws it.
     fn witness(
         &self,
         leader_term: LeaderTerm,
@@ -110,35 +120,36 @@ impl CrashElection {
         witnesses: &mut Witnesses,
         notices: &mut JoinSet<()>,
     ) {
-        let Some(boot) = self
-            .observed
-            .run_of(leader_term)
-            .filter(|_| self.observed.leader_is_dead(leader_term))
-        else {
-            witnesses.withdraw_ours();
+        let has_crashed = self.observed.leader_is_dead(leader_term);
+        let is_bound = self.observed.bound_until(leader_term).is_some();
+        let boot = self.observed.run_of(leader_term);
+        let Some(boot) = boot.filter(|_| has_crashed || self.observed.is_silent(leader_term)) else {
+            if !is_bound {
+                witnesses.withdraw_ours();
+            }
             return;
         };
-        if witnesses.have_reported(now, leader_term) {
+        let is_new_crash = has_crashed && self.observed.died() != Some(leader_term);
+        if witnesses.have_reported(now, leader_term) && !is_new_crash {
             return;
         }
-        self.timeline.mark(Step::Detected);
-        // While no majority witnesses it, the notice is renewed each time it expires; that is not worth a line each.
-        if self.observed.died() == Some(leader_term) {
-            tracing::debug!(
-                leader = %name_of(&self.raft, leader_term.leader),
-                leader_node = leader_term.leader.0,
-                term = leader_term.term.0,
-                "notifying the other voters of the leader's crash again"
-            );
-        } else {
+        if is_new_crash || !(has_crashed || is_bound) {
             tracing::info!(
                 leader = %name_of(&self.raft, leader_term.leader),
                 leader_node = leader_term.leader.0,
                 term = leader_term.term.0,
-                "the leader's process is gone; notifying the other voters"
+                "{}; notifying the other voters",
+                if has_crashed { "the leader's process is gone" } else { "the leader is silent" }
             );
         }
-        self.observed.note_death(leader_term);
+        if has_crashed {
+            self.timeline.mark(Step::Detected);
+            self.observed.note_death(leader_term);
+        } else {
+            self.observed
+                .note_silence(leader_term, Instant::now() + self.timing.suspicion_min());
+        }
+        let valid_for = self.valid_for(!has_crashed);
         let last = self.store.log_state().last;
         witnesses.report(
             now,
@@ -146,6 +157,7 @@ impl CrashElection {
                 from: self.me,
                 leader_term,
                 last,
+                valid_for,
             },
         );
         let notice = wire::DownReport {
@@ -157,18 +169,14 @@ impl CrashElection {
             ))),
             boot: boot.to_bytes().to_vec().into(),
             last: last.map(convert::to_position),
+            suspicion: !has_crashed,
         };
         let (_, members) = self.voters();
         for member in members
             .into_iter()
             .filter(|member| member.node != self.me && member.node != leader_term.leader)
         {
-            notices.spawn(notify(
-                Arc::clone(&self.peers),
-                member,
-                notice.clone(),
-                self.valid_for,
-            ));
+            notices.spawn(notify(Arc::clone(&self.peers), member, notice.clone(), valid_for));
         }
     }
 
@@ -179,6 +187,8 @@ impl CrashElection {
             best,
             rank,
         } = decision;
+        // A suspicion that no majority shares is not part of any failover, so it is marked only here.
+        self.timeline.mark(Step::Detected);
         self.timeline.mark(Step::Witnessed);
         tracing::info!(
             leader = %name_of(&self.raft, leader_term.leader),
@@ -186,7 +196,7 @@ impl CrashElection {
             term = leader_term.term.0,
             candidate = %name_of(&self.raft, best),
             rank,
-            "a majority confirmed the leader's crash"
+            "a majority confirmed the leader's failure"
         );
         if rank == 0 {
             self.timeline.mark(Step::Candidate);
@@ -194,10 +204,12 @@ impl CrashElection {
         transfer(&self.raft, leader_term, best).await;
         if rank > 0 {
             let (raft, me, timeline) = (self.raft.clone(), self.me, Arc::clone(&self.timeline));
+            let observed = Arc::clone(&self.observed);
             notices.spawn(async move {
                 sleep(BACKUP_AFTER * u32::try_from(rank).unwrap_or(u32::MAX)).await;
                 let vote = current_vote(&raft).await;
-                if vote.is_ok_and(|vote| leader_term_of(&vote) == Some(leader_term)) {
+                let still_fails = observed.leader_is_dead(leader_term) || observed.is_silent(leader_term);
+                if still_fails && vote.is_ok_and(|vote| leader_term_of(&vote) == Some(leader_term)) {
                     tracing::info!(
                         leader = %name_of(&raft, leader_term.leader),
                         leader_node = leader_term.leader.0,
@@ -262,7 +274,8 @@ async fn notify(peers: Arc<Peers>, member: Member, notice: wire::DownReport, val
             sleep(NOTICE_PAUSE).await;
         }
     };
-    if timeout(valid_for, deliver).await.is_err() {
+    // A replica that is cut off itself would warn at every renewal of its suspicion.
+    if timeout(valid_for, deliver).await.is_err() && !notice.suspicion {
         tracing::warn!(%member, "could not notify this voter of the leader's crash");
     }
 }

@@ -39,6 +39,10 @@ struct State {
     /// The last [`TRANSFERS`], oldest first: of which leader term, to whom. One may begin before it is known that the one before has succeeded.
     transfers: VecDeque<(LeaderTerm, NodeId)>,
     died: Option<LeaderTerm>,
+    /// The leader that the failure detector suspects now.
+    silent: Option<LeaderTerm>,
+    /// The leader that this replica last reported as silent, and until when the report binds it.
+    reported_silent: Option<(LeaderTerm, Instant)>,
 }
 
 impl Observations {
@@ -122,6 +126,40 @@ impl Observations {
         self.state().died
     }
 
+    /// Sets the leader that the failure detector suspects. Subscribers wake at every call with a suspect, to renew reports.
+    pub(crate) fn set_silent(&self, suspect: Option<LeaderTerm>) {
+        self.state().silent = suspect;
+        if suspect.is_some() {
+            self.version.send_modify(|version| *version += 1);
+        }
+    }
+
+    /// Whether the failure detector suspects this leader now.
+    pub(crate) fn is_silent(&self, leader_term: LeaderTerm) -> bool {
+        self.state().silent == Some(leader_term)
+    }
+
+    /// Records that this replica reported the leader as silent. Others may start an election on that report, so until `until`
+    /// this replica votes without regard to the lease and delays the leader's appends, even if the leader responds again.
+    /// Otherwise it could reject the candidate, whose higher term would depose the leader with no successor.
+    pub(crate) fn note_silence(&self, leader_term: LeaderTerm, until: Instant) {
+        self.state().reported_silent = Some((leader_term, until));
+        self.version.send_modify(|version| *version += 1);
+    }
+
+    /// Until when a report of this leader's silence binds this replica, if one does.
+    pub(crate) fn bound_until(&self, leader_term: LeaderTerm) -> Option<Instant> {
+        let (of, until) = self.state().reported_silent?;
+        (of == leader_term && until > Instant::now()).then_some(until)
+    }
+
+    /// The newest leader that crashed, or whose reported silence still binds this replica.
+    pub(crate) fn failed(&self) -> Option<LeaderTerm> {
+        let state = self.state();
+        let silent = state.reported_silent.filter(|(_, until)| *until > Instant::now());
+        state.died.max(silent.map(|(leader_term, _)| leader_term))
+    }
+
     /// The process under which `leader_term` leads is gone for certain.
     pub(crate) fn leader_is_dead(&self, leader_term: LeaderTerm) -> bool {
         let leader_run = self.state().leader_run;
@@ -145,16 +183,23 @@ impl Observations {
 
     /// How long ago `leader_term` appended here; `None` when it has not, or when a newer one has.
     pub(crate) fn silence_of(&self, leader_term: LeaderTerm) -> Option<Duration> {
+        self.last_append(leader_term).map(|heard| heard.elapsed())
+    }
+
+    /// When `leader_term` last appended here; `None` when it has not, or when a newer one has.
+    pub(crate) fn last_append(&self, leader_term: LeaderTerm) -> Option<Instant> {
         let state = self.state();
         let is_newest = state.leader_run.is_some_and(|(known, _)| known == leader_term);
-        state.heard.filter(|_| is_newest).map(|heard| heard.elapsed())
+        state.heard.filter(|_| is_newest)
     }
 
     /// What the gate must know, for a voter whose vote is for `follows`.
     pub(crate) fn knowledge(&self, follows: Option<LeaderTerm>) -> Knowledge {
         Knowledge {
             follows,
-            leader_is_dead: follows.is_some_and(|leader_term| self.leader_is_dead(leader_term)),
+            leader_has_failed: follows.is_some_and(|leader_term| {
+                self.leader_is_dead(leader_term) || self.bound_until(leader_term).is_some()
+            }),
             transfer: follows.and_then(|leader_term| self.transfer_of(leader_term)),
             silence_left: self.silent_until.saturating_duration_since(Instant::now()),
         }

@@ -17,8 +17,8 @@ use crate::consensus::term::LeaderTerm;
 pub(crate) struct Knowledge {
     /// The leader term that this voter's vote is for, when it is a committed one.
     pub(crate) follows: Option<LeaderTerm>,
-    /// Its own evidence says that this leader term's leader is gone.
-    pub(crate) leader_is_dead: bool,
+    /// It has seen that leader crash, or has reported it as silent.
+    pub(crate) leader_has_failed: bool,
     /// To whom that leader term hands over, as this voter received it or, leading, started it.
     pub(crate) transfer: Option<NodeId>,
     /// How much of the silence after boot is left; zero when there is none.
@@ -54,7 +54,7 @@ pub(crate) fn judge(knowledge: &Knowledge, candidate: NodeId, asks_bypass: bool)
 
 /// This voter itself knows why the lease no longer matters for `candidate`.
 pub(crate) fn knows_better(knowledge: &Knowledge, candidate: NodeId) -> bool {
-    knowledge.follows.is_some() && (knowledge.leader_is_dead || knowledge.transfer == Some(candidate))
+    knowledge.follows.is_some() && (knowledge.leader_has_failed || knowledge.transfer == Some(candidate))
 }
 
 #[cfg(test)]
@@ -82,7 +82,7 @@ mod tests {
     fn whose_word_counts() {
         let idle = Knowledge {
             follows: Some(REIGN),
-            leader_is_dead: false,
+            leader_has_failed: false,
             transfer: None,
             silence_left: Duration::ZERO,
         };
@@ -91,7 +91,7 @@ mod tests {
             ..idle
         };
         let dead = |base: Knowledge| Knowledge {
-            leader_is_dead: true,
+            leader_has_failed: true,
             ..base
         };
         let transfer = |base: Knowledge, to| Knowledge {

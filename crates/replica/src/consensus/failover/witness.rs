@@ -1,10 +1,10 @@
-//! Who has seen the leader die, and what a node does about it. Pure: reports in, decisions out.
+//! Collects reports that the leader has failed, and decides when to elect whom.
 //!
-//! A decision is taken only with reports of the same leader term from a majority of every voter set, one of them
-//! our own, none older than one election timeout, and with those of all other voters if they come soon; at most one decision for a leader term
-//! until its reports have expired.
-//! Among the witnesses the best `(last position, node)` elects: that is openraft's own order of candidates, so the one
-//! that could win is the one that runs. The others know their rank, to stagger their back-ups.
+//! A decision needs unexpired reports about the same leader term from a majority of every voter set, including this
+//! replica's own. It waits briefly for the remaining voters, and is made once until that own report expires.
+//!
+//! The reporter with the highest `(last position, node)` becomes the candidate. That is openraft's order of candidates, so
+//! it can win. The others stagger their own attempts by their rank.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub(crate) struct Report {
     pub(crate) leader_term: LeaderTerm,
     /// The witness's last log entry.
     pub(crate) last: Option<Position>,
+    /// How long the report counts after it arrived.
+    pub(crate) valid_for: Duration,
 }
 
 /// What to do.
@@ -42,19 +44,17 @@ pub(crate) struct Decision {
 #[derive(Debug)]
 pub(crate) struct Witnesses {
     me: NodeId,
-    /// A report counts for this long: one election timeout, after which ordinary elections have taken over anyway.
-    valid_for: Duration,
     reports: BTreeMap<NodeId, (Report, Duration)>,
     /// Since when a majority has reported the end of this leader term, and waits for the others.
     waits: Option<(LeaderTerm, Duration)>,
+    /// The last leader that was decided on, and until when that decision stands.
     decided: Option<(LeaderTerm, Duration)>,
 }
 
 impl Witnesses {
-    pub(crate) fn new(me: NodeId, valid_for: Duration) -> Self {
+    pub(crate) fn new(me: NodeId) -> Self {
         Self {
             me,
-            valid_for,
             reports: BTreeMap::new(),
             waits: None,
             decided: None,
@@ -75,7 +75,7 @@ impl Witnesses {
     pub(crate) fn have_reported(&self, now: Duration, leader_term: LeaderTerm) -> bool {
         self.reports
             .get(&self.me)
-            .is_some_and(|(report, at)| report.leader_term == leader_term && self.counts(now, *at))
+            .is_some_and(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
     }
 
     /// When to decide, though nothing new may have come by then.
@@ -98,14 +98,14 @@ impl Witnesses {
         let waited = self.waits.take();
         if self
             .decided
-            .is_some_and(|(decided, at)| decided == leader_term && self.counts(now, at))
+            .is_some_and(|(decided, until)| decided == leader_term && now <= until)
         {
             return None;
         }
         let witnesses: BTreeMap<NodeId, Option<Position>> = self
             .reports
             .values()
-            .filter(|(report, at)| report.leader_term == leader_term && self.counts(now, *at))
+            .filter(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
             .map(|(report, _)| (report.from, report.last))
             .collect();
         let is_seen = || {
@@ -133,16 +133,12 @@ impl Witnesses {
         ranking.sort_unstable_by(|a, b| b.cmp(a));
         let best = ranking.first()?.1;
         let rank = ranking.iter().position(|(_, node)| *node == self.me)?;
-        self.decided = Some((leader_term, now));
+        self.decided = Some((leader_term, now + self.reports.get(&self.me)?.0.valid_for));
         Some(Decision {
             leader_term,
             best,
             rank,
         })
-    }
-
-    fn counts(&self, now: Duration, at: Duration) -> bool {
-        now.saturating_sub(at) <= self.valid_for
     }
 }
 
@@ -153,6 +149,7 @@ mod tests {
     use super::*;
 
     const ME: NodeId = NodeId(1);
+    const VALID_FOR: Duration = Duration::from_millis(100);
     const REIGN: LeaderTerm = LeaderTerm {
         term: Term(4),
         leader: NodeId(9),
@@ -179,6 +176,7 @@ mod tests {
             from: NodeId(from),
             leader_term: REIGN,
             last: at(index),
+            valid_for: VALID_FOR,
         }
     }
 
@@ -280,12 +278,13 @@ mod tests {
             ("no voters at all", &[], &[(1, REIGN, 5, 0)], None),
         ];
         for (name, voters, seen, want) in cases {
-            let mut witnesses = Witnesses::new(ME, Duration::from_millis(100));
+            let mut witnesses = Witnesses::new(ME);
             for (from, leader_term, last, ms) in *seen {
                 let report = Report {
                     from: NodeId(*from),
                     leader_term: *leader_term,
                     last: at(*last),
+                    valid_for: VALID_FOR,
                 };
                 witnesses.report(Duration::from_millis(*ms), report);
             }
@@ -301,7 +300,7 @@ mod tests {
         let voters = [set(&[1, 2, 3, 4, 9])];
         let ms = Duration::from_millis;
         let three = || {
-            let mut witnesses = Witnesses::new(ME, ms(100));
+            let mut witnesses = Witnesses::new(ME);
             for (from, index) in [(1, 5), (2, 5), (3, 7)] {
                 witnesses.report(ms(20), report(from, index));
             }
@@ -325,7 +324,7 @@ mod tests {
     #[test]
     fn a_reign_is_decided_once_until_its_reports_expire() {
         let voters = [set(&[1, 2, 9])];
-        let mut witnesses = Witnesses::new(ME, Duration::from_millis(100));
+        let mut witnesses = Witnesses::new(ME);
         let mut both = |now: u64| {
             let now = Duration::from_millis(now);
             for from in [1, 2] {
@@ -335,6 +334,7 @@ mod tests {
                         from: NodeId(from),
                         leader_term: REIGN,
                         last: at(5),
+                        valid_for: VALID_FOR,
                     },
                 );
             }
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn withdrawn_evidence_no_longer_counts() {
         let voters = [set(&[1, 2, 9])];
-        let mut witnesses = Witnesses::new(ME, Duration::from_millis(100));
+        let mut witnesses = Witnesses::new(ME);
         let now = Duration::ZERO;
         for from in [1, 2] {
             witnesses.report(
@@ -357,6 +357,7 @@ mod tests {
                     from: NodeId(from),
                     leader_term: REIGN,
                     last: at(5),
+                    valid_for: VALID_FOR,
                 },
             );
         }

@@ -13,7 +13,7 @@ use quorate_host::{Network, Stream, entropy};
 use quorate_types::{ClusterId, Member, NodeId};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Identity;
@@ -21,7 +21,7 @@ use super::evidence::{Change, Sign};
 use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, say};
 use super::peer_table::PeerTable;
 
-/// How often the peer is asked for an echo: often enough to measure round trips, seldom enough to cost nothing.
+/// The interval between probes of a peer other than the leader, which only measure the round trip.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 /// A link without an echo for this long is given up and dialled anew. It proves nothing about the peer.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -179,12 +179,19 @@ impl Link {
         hello::decode_hello(&theirs).map_err(io::Error::other)
     }
 
+    fn probe_timer(&self, probed: Option<(NodeId, Duration)>) -> Interval {
+        let probed = probed.filter(|(node, _)| *node == self.peer.node);
+        let mut timer = interval(probed.map_or(ASK_INTERVAL, |(_, period)| period.min(ASK_INTERVAL)));
+        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        timer
+    }
+
     /// Asks and listens until the link ends.
     async fn echo(&self, mut stream: Stream) -> io::Error {
         let started = Instant::now();
         let mut heard = started;
-        let mut asks = interval(ASK_INTERVAL);
-        asks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut probed = self.peer_table.probed();
+        let mut asks = self.probe_timer(*probed.borrow_and_update());
         let mut frame = [0; FRAME_BYTES];
         let mut filled = 0;
         loop {
@@ -195,6 +202,7 @@ impl Link {
                     Ok(bytes) => filled += bytes,
                     Err(error) => return error,
                 },
+                Ok(()) = probed.changed() => asks = self.probe_timer(*probed.borrow_and_update()),
                 _ = asks.tick() => {
                     if heard.elapsed() > SILENCE_MAX {
                         return io::ErrorKind::TimedOut.into();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate_types::{BootId, NodeId};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::evidence::{Change, Evidence, Sign};
 
@@ -20,6 +21,8 @@ const ROUND_TRIPS: usize = 64;
 pub(crate) struct PeerTable {
     state: Mutex<State>,
     version: watch::Sender<u64>,
+    /// The peer that is probed more often than the others, and its interval.
+    probed: watch::Sender<Option<(NodeId, Duration)>>,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +36,7 @@ struct State {
 struct Peer {
     evidence: Evidence,
     round_trips: Vec<Duration>,
+    last_echo: Option<(BootId, Instant)>,
     feature_level_max: Option<u32>,
 }
 
@@ -52,6 +56,7 @@ impl PeerTable {
         Arc::new(Self {
             state: Mutex::default(),
             version: watch::Sender::new(0),
+            probed: watch::Sender::new(None),
         })
     }
 
@@ -84,11 +89,29 @@ impl PeerTable {
     /// Notes a round trip on our link to `peer`.
     pub(crate) fn round_trip(&self, peer: NodeId, took: Duration) {
         let mut state = self.state();
-        let samples = &mut state.peers.entry(peer).or_default().round_trips;
+        let peer = state.peers.entry(peer).or_default();
+        peer.last_echo = peer.evidence.linked().map(|boot| (boot, Instant::now()));
+        let samples = &mut peer.round_trips;
         if samples.len() == ROUND_TRIPS {
             samples.remove(0);
         }
         samples.push(took);
+    }
+
+    /// When the process `boot` of `peer` last responded to a probe.
+    pub(crate) fn last_echo(&self, peer: NodeId, boot: BootId) -> Option<Instant> {
+        let (of, at) = self.state().peers.get(&peer)?.last_echo?;
+        (of == boot).then_some(at)
+    }
+
+    /// Makes the link to this peer, and no other, send its probes at this interval.
+    pub(crate) fn probe_often(&self, peer: Option<(NodeId, Duration)>) {
+        self.probed.send_replace(peer);
+    }
+
+    /// Follows [`Self::probe_often`].
+    pub(crate) fn probed(&self) -> watch::Receiver<Option<(NodeId, Duration)>> {
+        self.probed.subscribe()
     }
 
     /// Notes what feature level the binary of `peer` knows.

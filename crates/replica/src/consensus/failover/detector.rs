@@ -1,0 +1,243 @@
+//! The failure detector: decides when a follower suspects a leader that has gone silent.
+//!
+//! The follower probes the leader over the liveness link, and any echo or append counts as a response. The threshold
+//! follows the longest recent gap between responses, within the bounds of the profile. A suspicion alone changes no
+//! leader: see [`super::crash`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use quorate_types::{BootId, NodeId};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use super::observations::Observations;
+use crate::base::profile::Timing;
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::consensus::raft::types::{Raft, leader_term_of};
+use crate::consensus::term::LeaderTerm;
+
+/// The threshold is this many times the longest recent gap. A false suspicion is such a gap, so it multiplies the
+/// threshold by at least this.
+const GAP_FACTOR: u32 = 3;
+/// The weight of a gap halves in this time.
+const GAP_HALF_LIFE: Duration = Duration::from_secs(60);
+
+/// Measures the leader's silence and adapts the threshold. It has no clock of its own.
+#[derive(Debug)]
+struct Detector {
+    timing: Timing,
+    longest_gap: Duration,
+    last_tick: Instant,
+    last_heard: Option<Instant>,
+    /// The time since `last_heard` in which this replica was running.
+    silence: Duration,
+}
+
+impl Detector {
+    fn new(timing: Timing, now: Instant) -> Self {
+        Self {
+            timing,
+            longest_gap: Duration::ZERO,
+            last_tick: now,
+            last_heard: None,
+            silence: Duration::ZERO,
+        }
+    }
+
+    fn threshold(&self) -> Duration {
+        (self.longest_gap * GAP_FACTOR).clamp(self.timing.suspicion_min(), self.timing.election_max)
+    }
+
+    fn record_gap(&mut self, gap: Duration) {
+        // Raft would have replaced the leader after so long, so this was a failure and says nothing about ordinary delays.
+        if gap < self.timing.election_max + self.timing.election_min {
+            self.longest_gap = self.longest_gap.max(gap);
+        }
+    }
+
+    /// Returns whether the leader is suspected. `heard` is its last response, or `None` if this replica follows nobody.
+    fn tick(&mut self, now: Instant, heard: Option<Instant>) -> bool {
+        let elapsed = now - std::mem::replace(&mut self.last_tick, now);
+        let weight = 0.5_f64.powf(elapsed.div_duration_f64(GAP_HALF_LIFE));
+        self.longest_gap = self.longest_gap.mul_f64(weight);
+
+        // A late tick means that this replica was paused and could not have seen a response. The pause is not held against
+        // the leader, and it raises the threshold (Lifeguard, arXiv 1707.00788).
+        let running = elapsed.min(self.timing.probe_interval());
+        self.record_gap(elapsed - running);
+
+        let previous = std::mem::replace(&mut self.last_heard, heard);
+        match heard {
+            None => self.silence = Duration::ZERO,
+            Some(_) if heard == previous => self.silence += running,
+            Some(heard) => {
+                self.record_gap(self.silence);
+                self.silence = now.saturating_duration_since(heard).min(running);
+            }
+        }
+        self.silence >= self.threshold()
+    }
+}
+
+/// A leader process and its last response.
+#[derive(Debug, Clone, Copy)]
+struct Heard {
+    leader_term: LeaderTerm,
+    boot: BootId,
+    at: Instant,
+}
+
+/// Runs the [`Detector`] on the leader that this replica follows.
+pub(crate) struct FailureDetector {
+    pub(crate) me: NodeId,
+    pub(crate) raft: Raft,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) observed: Arc<Observations>,
+    pub(crate) timing: Timing,
+}
+
+impl FailureDetector {
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut detector = Detector::new(self.timing, Instant::now());
+        let mut ticks = interval(self.timing.probe_interval());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut followed = None;
+        let mut suspect: Option<Heard> = None;
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            let leader = self.leader();
+            let leader_term = leader.map(|leader| leader.leader_term);
+            let is_new = std::mem::replace(&mut followed, leader_term) != leader_term;
+            if is_new {
+                let probed =
+                    leader_term.map(|leader_term| (leader_term.leader, self.timing.probe_interval()));
+                self.peer_table.probe_often(probed);
+            }
+            // The silence that ends with an election is no gap between one leader's responses.
+            let heard = leader.filter(|_| !is_new).map(|leader| leader.at);
+            let is_silent = detector.tick(Instant::now(), heard);
+            self.observed.set_silent(leader_term.filter(|_| is_silent));
+
+            if is_silent {
+                suspect = leader;
+            } else if let Some(old) = suspect
+                && let Some(echo) = self.peer_table.last_echo(old.leader_term.leader, old.boot)
+                && echo > old.at
+            {
+                suspect = None;
+                detector.record_gap(echo - old.at);
+                tracing::info!(
+                    node = old.leader_term.leader.0,
+                    silent_ms = (echo - old.at).as_millis(),
+                    threshold_ms = detector.threshold().as_millis(),
+                    "a suspected leader responds again"
+                );
+            }
+        }
+    }
+
+    /// The leader that this replica follows, once it has sent an append.
+    fn leader(&self) -> Option<Heard> {
+        let leader_term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote);
+        let leader_term = leader_term.filter(|leader_term| leader_term.leader != self.me)?;
+        let boot = self.observed.run_of(leader_term)?;
+        let echo = self.peer_table.last_echo(leader_term.leader, boot);
+        let at = echo.max(self.observed.last_append(leader_term))?;
+        Some(Heard {
+            leader_term,
+            boot,
+            at,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::profile::Profile;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    /// A follower with the default profile: probes every 20 ms, thresholds from 100 to 500 ms.
+    struct Follower {
+        detector: Detector,
+        now: Instant,
+        heard: Instant,
+    }
+
+    impl Follower {
+        fn new() -> Self {
+            let now = Instant::now();
+            Self {
+                detector: Detector::new(Profile::Zone.timing(), now),
+                now,
+                heard: now,
+            }
+        }
+
+        fn tick(&mut self, after: Duration) -> bool {
+            self.now += after;
+            self.detector.tick(self.now, Some(self.heard))
+        }
+
+        fn hears_for(&mut self, duration: Duration) {
+            for _ in 0..duration.as_millis() / 20 {
+                self.heard = self.now + ms(20);
+                assert!(!self.tick(ms(20)));
+            }
+        }
+
+        /// Lets the leader be silent for `duration`, and returns after how long it was suspected.
+        fn silence(&mut self, duration: u64) -> Option<u64> {
+            self.hears_for(ms(20));
+            let suspected: Vec<u64> = (20..=duration)
+                .step_by(20)
+                .filter(|_| self.tick(ms(20)))
+                .collect();
+            self.hears_for(ms(20));
+            suspected.first().copied()
+        }
+    }
+
+    #[test]
+    fn the_threshold_follows_recent_gaps_within_the_profile() {
+        for (gap, suspected_after) in [(0, 100), (20, 100), (80, 240), (400, 500)] {
+            let mut follower = Follower::new();
+            follower.silence(gap);
+            assert_eq!(follower.silence(2_000), Some(suspected_after), "after {gap} ms");
+        }
+    }
+
+    #[test]
+    fn a_false_suspicion_backs_off_and_is_forgotten() {
+        let mut follower = Follower::new();
+        assert_eq!(follower.silence(120), Some(100));
+        assert_eq!(follower.silence(120), None);
+        follower.hears_for(GAP_HALF_LIFE * 2);
+        assert_eq!(follower.silence(120), Some(100));
+    }
+
+    #[test]
+    fn a_real_failure_does_not_delay_the_next_detection() {
+        let mut follower = Follower::new();
+        assert_eq!(follower.silence(2_000), Some(100));
+        assert_eq!(follower.silence(2_000), Some(100));
+    }
+
+    #[test]
+    fn the_followers_own_pause_is_not_the_leaders_silence() {
+        let mut follower = Follower::new();
+        follower.hears_for(ms(100));
+        assert!(!follower.tick(ms(10_000)));
+        follower.hears_for(ms(100));
+        assert!(!follower.tick(ms(120)));
+        assert_eq!(
+            follower.silence(2_000),
+            Some(300),
+            "a pause of 100 ms raises the threshold"
+        );
+    }
+}

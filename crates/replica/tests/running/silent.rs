@@ -1,0 +1,129 @@
+//! The failure detector in whole clusters. The clock is paused, so the times are those of the protocol and not of the machine.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_replica::{ChangeReason, Profile, Replica};
+use tokio::time::{Instant, sleep};
+
+use crate::harness::{database, soon};
+use crate::held_network::HeldNetwork;
+use crate::paused;
+
+fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+fn isolate(network: &HeldNetwork, host: usize) {
+    network.hold(move |flow| flow.caller == host || flow.callee == host);
+}
+
+fn term(replicas: &[Replica]) -> u64 {
+    let terms = replicas
+        .iter()
+        .map(|replica| replica.leadership().borrow().term.0);
+    terms.max().unwrap()
+}
+
+fn leader(replicas: &[Replica]) -> usize {
+    let mut replicas = replicas.iter();
+    replicas
+        .position(|replica| replica.leadership().borrow().serving)
+        .unwrap()
+}
+
+/// Forwards a write through `replica`, and returns how long it took.
+async fn write(replica: &Replica, name: &str) -> Duration {
+    let began = Instant::now();
+    let decided = replica.propose_anywhere(database(name), soon()).await;
+    decided.unwrap().0.unwrap();
+    began.elapsed()
+}
+
+/// Holds the leader's traffic for `length`, and returns the time of a write that a follower forwards meanwhile.
+async fn pause_leader(
+    network: &Arc<HeldNetwork>,
+    replicas: &[Replica],
+    length: Duration,
+    name: &str,
+) -> Duration {
+    let leader = leader(replicas);
+    isolate(network, leader);
+    let resume = async {
+        sleep(length).await;
+        network.hold(|_| false);
+    };
+    let (took, ()) = tokio::join!(write(&replicas[(leader + 1) % replicas.len()], name), resume);
+    sleep(ms(1_000)).await;
+    took
+}
+
+#[test]
+fn a_silent_leader_is_replaced_long_before_the_election_timeout() {
+    for size in [3, 5] {
+        paused::run(async {
+            let network = HeldNetwork::new();
+            let replicas = paused::cluster(&network, &vec![Profile::Zone; size]).await;
+            let before = term(&replicas);
+            let took = pause_leader(&network, &replicas, ms(2_000), "a").await;
+            assert!((ms(80)..ms(160)).contains(&took), "{size} replicas: {took:?}");
+            assert_eq!(term(&replicas), before + 1);
+            let change = replicas[leader(&replicas)].status().last_change.unwrap();
+            assert_eq!(change.reason, ChangeReason::Timeout);
+        });
+    }
+}
+
+#[test]
+fn a_minority_that_suspects_the_leader_deposes_nobody() {
+    paused::run(async {
+        let network = HeldNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Zone; 5]).await;
+        let before = term(&replicas);
+        network.hold(|flow| matches!((flow.caller, flow.callee), (0, 1 | 2) | (1 | 2, 0)));
+        sleep(ms(3_000)).await;
+        network.hold(|_| false);
+        write(&replicas[1], "a").await;
+        assert_eq!((leader(&replicas), term(&replicas)), (0, before));
+    });
+}
+
+#[test]
+fn a_leader_that_returns_during_the_election_causes_no_long_outage() {
+    let mut elections = 0;
+    for length in (76..130).step_by(3) {
+        elections += paused::run(async {
+            let network = HeldNetwork::new();
+            let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
+            let before = term(&replicas);
+            let first = pause_leader(&network, &replicas, ms(length), "a");
+            let second = async {
+                sleep(ms(length + 30)).await;
+                write(&replicas[2], "b").await
+            };
+            let (first, second) = tokio::join!(first, second);
+            assert!(
+                first.max(second) < ms(250),
+                "pause of {length} ms: {first:?}, {second:?}"
+            );
+            term(&replicas) - before
+        });
+    }
+    assert!(
+        (1..18).contains(&elections),
+        "the pauses must lie on both sides of the threshold"
+    );
+}
+
+#[test]
+fn repeated_short_pauses_cause_one_election() {
+    paused::run(async {
+        let network = HeldNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
+        let before = term(&replicas);
+        for round in 0..8 {
+            pause_leader(&network, &replicas, ms(160), &format!("d{round}")).await;
+        }
+        assert_eq!(term(&replicas), before + 1);
+    });
+}
