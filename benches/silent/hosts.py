@@ -1,0 +1,93 @@
+"""Three hosts in network namespaces, joined by a bridge that the benchmark's own namespace is on."""
+
+import fcntl
+import heapq
+import itertools
+import multiprocessing
+import os
+import random
+import select
+import struct
+import subprocess
+import sys
+import time
+
+COUNT = 3
+TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
+
+
+def isolate_benchmark() -> None:
+    """Restarts this program in its own network, mount and PID namespaces, so that it leaves nothing behind."""
+    if os.getpid() != 1:
+        namespaces = ["--net", "--pid", "--mount-proc", "--fork", "--kill-child"]
+        os.execvp("unshare", ["unshare", *namespaces, sys.executable, *sys.argv])
+    os.makedirs("/run/netns", exist_ok=True)
+    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run/netns"], check=True)
+    ip("link set lo up")
+
+
+def ip(arguments: str) -> None:
+    subprocess.run(["ip", *arguments.split()], check=True)
+
+
+class Hosts:
+    """With `delay_ms`, each packet between two hosts takes that long, plus or minus half of it."""
+
+    subnets = itertools.count(1)
+
+    def __init__(self, delay_ms: float = 0) -> None:
+        subnet = next(self.subnets)
+        self.bridge = f"br{subnet}"
+        self.names = [f"h{subnet}-{host}" for host in range(COUNT)]
+        self.addresses = [f"10.77.{subnet}.{host + 1}" for host in range(COUNT)]
+        ip(f"link add {self.bridge} up type bridge")
+        ip(f"address add 10.77.{subnet}.254/24 dev {self.bridge}")
+        for name, address in zip(self.names, self.addresses, strict=True):
+            ip(f"netns add {name}")
+            ip(f"link add {name} up master {self.bridge} type veth peer name eth0 netns {name}")
+            ip(f"-n {name} address add {address}/24 dev eth0")
+            ip(f"-n {name} link set eth0 up")
+            ip(f"-n {name} link set lo up")
+        if delay_ms:
+            tunnels = [self.tunnel(host) for host in range(COUNT)]
+            multiprocessing.get_context("fork").Process(target=relay, args=(tunnels, delay_ms / 1000), daemon=True).start()
+
+    def command(self, host: int) -> list[str]:
+        return ["nsenter", f"--net=/run/netns/{self.names[host]}"]
+
+    def cut_off(self, host: int) -> None:
+        ip(f"link set {self.names[host]} nomaster")
+
+    def reconnect(self, host: int) -> None:
+        ip(f"link set {self.names[host]} master {self.bridge}")
+
+    def tunnel(self, host: int) -> int:
+        """Routes the host's packets for the other hosts to the returned descriptor. Not every kernel has netem."""
+        name, descriptor = self.names[host], os.open("/dev/net/tun", os.O_RDWR)
+        fcntl.ioctl(descriptor, TUNSETIFF, struct.pack("16sH", b"delay", IFF_TUN | IFF_NO_PI))
+        ip(f"link set delay netns {name}")
+        ip(f"-n {name} link set delay up")
+        for other in set(self.addresses) - {self.addresses[host]}:
+            ip(f"-n {name} route add {other} dev delay src {self.addresses[host]}")
+        return descriptor
+
+
+def relay(tunnels: list[int], delay: float) -> None:
+    """Delivers IPv4 packets after the delay, in order for each pair of hosts."""
+    # The relay stands for the network, which does not compete for the hosts' CPUs.
+    os.nice(-20)
+    pending: list[tuple[float, int, int, bytes]] = []
+    last_due: dict[tuple[int, int], float] = {}
+    sequence = itertools.count()
+    while True:
+        timeout = max(0, pending[0][0] - time.monotonic()) if pending else None
+        for source in select.select(tunnels, [], [], timeout)[0]:
+            packet = os.read(source, 2048)
+            if packet[0] >> 4 == 4 and 1 <= packet[19] <= COUNT:
+                target = tunnels[packet[19] - 1]
+                due = max(time.monotonic() + delay * random.uniform(0.5, 1.5), last_due.get((source, target), 0))
+                last_due[source, target] = due
+                heapq.heappush(pending, (due, next(sequence), target, packet))
+        while pending and pending[0][0] <= time.monotonic():
+            _, _, target, packet = heapq.heappop(pending)
+            os.write(target, packet)
