@@ -122,6 +122,18 @@ pub struct Settings {
     pub watch_progress_every: Duration,
 }
 
+impl Settings {
+    /// The largest message that the services read.
+    #[must_use]
+    pub fn message_bytes_max(&self) -> usize {
+        self.request_bytes() + limits::MESSAGE_OVERHEAD_BYTES
+    }
+
+    fn request_bytes(&self) -> usize {
+        self.request_bytes_max.min(limits::REQUEST_BYTES_CEILING)
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -145,8 +157,7 @@ pub fn routes(
     ending: &CancellationToken,
     tasks: &TaskTracker,
 ) -> Routes {
-    let request_bytes = settings.request_bytes_max.min(limits::REQUEST_BYTES_CEILING);
-    let bytes_max = request_bytes + limits::MESSAGE_OVERHEAD_BYTES;
+    let (request_bytes, bytes_max) = (settings.request_bytes(), settings.message_bytes_max());
     let guard = tokens.guard.clone();
     let watch = watch::Watch::new(node.clone(), guard.clone(), ending.clone());
     let watch = Arc::new(watch.with_progress_every(settings.watch_progress_every));

@@ -199,6 +199,20 @@ impl Builder {
         self
     }
 
+    /// Sets the largest etcd request that this replica accepts for a write. The default is 1.5 MiB, and a value
+    /// above 10 MiB is lowered to that.
+    pub fn max_request_bytes(mut self, bytes: usize) -> Self {
+        self.etcd.request_bytes_max = bytes;
+        self
+    }
+
+    /// Sets how often an idle etcd watch that asks for progress notifications gets one. The default is ten
+    /// minutes, and a value below 100 ms is raised to that.
+    pub fn watch_progress_notify_interval(mut self, interval: Duration) -> Self {
+        self.etcd.watch_progress_every = interval;
+        self
+    }
+
     /// If true, the coordinator API needs a login as any etcd user while authentication is on; only status and
     /// topology stay open. By default only backups and changes of members or leader need one. Use the same value on
     /// every replica.
@@ -337,7 +351,7 @@ impl Builder {
         let flushes = Arc::clone(&store);
         let environment = Environment {
             etcd_version: quorate_etcd::ETCD_RELEASE,
-            etcd_message_bytes_max: quorate_etcd::limits::MESSAGE_BYTES_MAX,
+            etcd_message_bytes_max: self.etcd.message_bytes_max(),
             flush_times: Box::new(move || flushes.stats().flush_times),
         };
         let replica = Replica::start(

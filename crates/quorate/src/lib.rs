@@ -58,7 +58,7 @@ pub mod recovery {
     pub use quorate_store::{Identity, LogState};
 }
 
-pub use quorate_etcd::limits::TXN_OPS_MAX;
+pub use quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX};
 pub use quorate_etcd::{ETCD_RELEASE, LeasePolicy, LeasePolicyError};
 pub use quorate_host::{Clock, Network, SystemClock, Tcp};
 pub use quorate_replica::{

@@ -43,6 +43,8 @@ pub(crate) struct Settings {
     compaction: Option<AutoCompaction>,
     kv_quota_bytes: Option<u64>,
     txn_ops_max: usize,
+    request_bytes_max: usize,
+    watch_progress_interval: Duration,
     leases: LeasePolicy,
     snapshot: SnapshotEvery,
     drain: Duration,
@@ -144,6 +146,18 @@ impl Settings {
             kv_quota_bytes: Some(values.parse("quota-backend-bytes", value::bytes)?)
                 .filter(|&bytes| bytes > 0),
             txn_ops_max: values.parse("max-txn-ops", |text| number(text, 1..=TXN_OPS_CEILING))? as usize,
+            request_bytes_max: values.parse("max-request-bytes", |text| {
+                match usize::try_from(value::bytes(text)?) {
+                    Ok(bytes @ 1..=quorate::REQUEST_BYTES_CEILING) => Ok(bytes),
+                    _ => Err("expected a size from 1 byte to 10MiB".to_owned()),
+                }
+            })?,
+            watch_progress_interval: values.parse("watch-progress-notify-interval", |text| {
+                match duration(text, None)? {
+                    interval if interval >= Duration::from_millis(100) => Ok(interval),
+                    _ => Err("expected at least 100ms".to_owned()),
+                }
+            })?,
             leases: LeasePolicy {
                 orphan_grace: values.parse("lease-orphan-grace", |text| {
                     (!is_off(text)).then(|| duration(text, None)).transpose()
@@ -176,6 +190,8 @@ impl Settings {
             .auto_compaction(self.compaction)
             .kv_quota_bytes(self.kv_quota_bytes)
             .txn_ops_max(self.txn_ops_max)
+            .max_request_bytes(self.request_bytes_max)
+            .watch_progress_notify_interval(self.watch_progress_interval)
             .leases(self.leases)
             .drain_timeout(self.drain);
         if let Some(host) = &self.bind {
@@ -460,6 +476,9 @@ mod tests {
             ("--drain-ms 2h", "", "from 0 to 3600000"),
             ("", "drain_ms = -1", "expected a duration"),
             ("--snapshot-every 0", "", "from 10 to"),
+            ("--max-request-bytes 11MiB", "", "to 10MiB"),
+            ("--max-request-bytes 0", "", "from 1 byte"),
+            ("--watch-progress-notify-interval 5ms", "", "at least 100ms"),
             ("--max-txn-ops 65537", "", "from 1 to 65536"),
             ("--quota-backend-bytes 18446744073709551615", "", "too large"),
             ("--lease-orphan-grace 1000", "", "expected a duration"),

@@ -160,6 +160,18 @@ pub(crate) const SETTINGS: &[Setting] = &[
         help: "Maximum number of operations in an etcd transaction, up to 65536",
     },
     Setting {
+        flag: "max-request-bytes",
+        value: "SIZE",
+        default: Some("1572864"),
+        help: "Maximum size of an etcd request that writes, such as `4MiB`; at most `10MiB`",
+    },
+    Setting {
+        flag: "watch-progress-notify-interval",
+        value: "DURATION",
+        default: Some("10m"),
+        help: "How often an idle etcd watch that asks for progress notifications gets one; at least `100ms`",
+    },
+    Setting {
         flag: "lease-orphan-grace",
         value: "DURATION",
         default: Some("off"),

@@ -58,7 +58,7 @@ const TABLE: &[(Access, &str, &str)] = &[
     (
         Access::Etcd,
         "etcdserverpb.KV",
-        "Range Put DeleteRange Txn Compact",
+        "Range RangeStream Put DeleteRange Txn Compact",
     ),
     (
         Access::Etcd,
@@ -149,8 +149,9 @@ fn listed() -> Vec<(String, Access)> {
 fn message(path: &str) -> Bytes {
     let key = Bytes::from_static(b"k");
     let encoded = match path {
-        // The key is the first field of all four.
+        // The key is the first field of all these.
         "/etcdserverpb.KV/Range"
+        | "/etcdserverpb.KV/RangeStream"
         | "/etcdserverpb.KV/Put"
         | "/etcdserverpb.KV/DeleteRange"
         | "/v3lockpb.Lock/Unlock" => RangeRequest {
