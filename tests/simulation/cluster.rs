@@ -307,7 +307,7 @@ fn start(sim: &mut turmoil::Sim<'_>, shape: Shape, oracle: &Oracle) -> Victims {
         oracle: oracle.clone(),
     };
     let mut clients = vec!["owner".to_owned(), "keys".to_owned()];
-    sim.client("keys", load::keys(desk("keys")));
+    sim.client("keys", load::keys(desk("keys"), shape.compacts));
     sim.client("owner", load::owner(desk("owner"), shape.changes_members));
     for number in 0..MACHINES {
         let name = format!("machine{number}");

@@ -22,6 +22,8 @@ pub(crate) struct Shape {
     pub(crate) changes_members: bool,
     /// Large values are written, and links get congested. Not in every run, because a large state has few snapshots.
     pub(crate) is_bulky: bool,
+    /// etcd's client compacts and reads large responses. It replaces the usual clients, whose checker needs the whole history.
+    pub(crate) compacts: bool,
 }
 
 impl Shape {
@@ -52,6 +54,7 @@ impl Shape {
             spares_leaders,
             changes_members: seed % 3 == 2 && !spares_leaders,
             is_bulky: seed % 5 == 2,
+            compacts: seed % 10 == 2,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Whoever uses the cluster, and when.
 
+mod bulk;
 mod catalog;
 mod channel;
 mod keys;
@@ -66,8 +67,11 @@ pub(crate) async fn owner(desk: Desk, changes_members: bool) -> turmoil::Result 
 }
 
 /// Programs that take the cluster for an etcd.
-pub(crate) async fn keys(desk: Desk) -> turmoil::Result {
-    keys::run(&desk).await;
+pub(crate) async fn keys(desk: Desk, compacts: bool) -> turmoil::Result {
+    match compacts {
+        true => bulk::run(&desk).await,
+        false => keys::run(&desk).await,
+    }
     Ok(())
 }
 

@@ -1,0 +1,114 @@
+//! A client of etcd's API that compacts all the time, and reads responses large enough to be budgeted and sent in chunks.
+//!
+//! It reads at the revision of its own write, so a write of unknown outcome that is applied late cannot change what it must see.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::request_op::Request;
+use quorate_api::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
+use quorate_api::mvccpb::KeyValue;
+use quorate_host::{channel_endpoint, connect, entropy};
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::super::phases;
+use super::{Desk, between_ms, now, serves_from};
+
+const KEYS: usize = 100;
+const VALUE_BYTES: usize = 1_500;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn run(desk: &Desk) {
+    let (mut number, mut finished) = (0_u8, 0);
+    while now() < phases::load_until() {
+        number = number.wrapping_add(1);
+        let must_succeed = now() >= serves_from();
+        let outcome = timeout(ROUND_TIMEOUT, round(desk, number)).await;
+        match outcome.unwrap_or_else(|_| Err(Status::deadline_exceeded("the round timed out"))) {
+            Ok(()) => finished += 1,
+            Err(status) if must_succeed => desk.oracle.violation(format!("bulk work fails: {}", status.message())),
+            Err(_) => desk.oracle.unknown(),
+        }
+        sleep(between_ms(200, 1_500)).await;
+    }
+    desk.note(&format!("{finished} rounds of bulk work were checked"));
+    if finished == 0 {
+        desk.oracle.violation("no round of bulk work finished: the run tested too little");
+    }
+}
+
+async fn any_replica(desk: &Desk) -> Result<KvClient<Channel>, Status> {
+    let address = &desk.seeds[entropy::random_u64() as usize % desk.seeds.len()];
+    let endpoint = channel_endpoint(address, CONNECT_TIMEOUT).expect("a valid address");
+    let channel = connect(&endpoint, Arc::clone(&desk.network)).await;
+    channel.map(KvClient::new).map_err(|_| Status::unavailable("cannot connect"))
+}
+
+/// Writes all keys, compacts, reads them back in both ways, and deletes them.
+async fn round(desk: &Desk, number: u8) -> Result<(), Status> {
+    let key = |index: usize| format!("bulk/{index:03}");
+    let value = vec![number; VALUE_BYTES];
+    let put = |index| RequestOp {
+        request: Some(Request::RequestPut(PutRequest {
+            key: key(index).into(),
+            value: value.clone().into(),
+            ..PutRequest::default()
+        })),
+    };
+    let write = TxnRequest {
+        success: (0..KEYS).map(put).collect(),
+        ..TxnRequest::default()
+    };
+    let mut writer = any_replica(desk).await?;
+    let revision = writer.txn(write).await?.into_inner().header.unwrap_or_default().revision;
+    let physical = false;
+    writer.compact(CompactionRequest { revision, physical }).await?;
+
+    let check = |what: &str, is_right: bool| {
+        desk.oracle.judged(1);
+        if !is_right {
+            desk.oracle.violation(format!("{what} at revision {revision} is wrong"));
+        }
+    };
+    let is_written = |rows: &[KeyValue]| {
+        let is_same = |(index, row): (usize, &KeyValue)| {
+            row.key == key(index) && row.value == value && row.mod_revision == revision
+        };
+        rows.len() == KEYS && rows.iter().enumerate().all(is_same)
+    };
+    let all = |revision| RangeRequest {
+        key: "bulk/".into(),
+        range_end: "bulk0".into(),
+        revision,
+        ..RangeRequest::default()
+    };
+    let mut reader = any_replica(desk).await?;
+    check("a list", is_written(&reader.range(all(revision)).await?.get_ref().kvs));
+    match reader.range(all(revision - 1)).await {
+        Err(status) if status.code() != Code::OutOfRange => return Err(status),
+        compacted => check("a list before the compaction", compacted.is_err()),
+    }
+    let (mut stream, mut rows) = (reader.range_stream(all(revision)).await?.into_inner(), Vec::new());
+    while let Some(message) = stream.message().await? {
+        rows.extend(message.range_response.unwrap_or_default().kvs);
+    }
+    check("a streamed list", is_written(&rows));
+
+    let delete = DeleteRangeRequest {
+        key: "bulk/".into(),
+        range_end: "bulk0".into(),
+        prev_kv: true,
+    };
+    let deleted = reader.delete_range(delete).await?.into_inner();
+    // A late request of an earlier round may have replaced or deleted the keys.
+    let is_replaced = deleted.prev_kvs.iter().all(|row| row.mod_revision > revision);
+    let is_whole = deleted.prev_kvs.len() as i64 == deleted.deleted;
+    check("the previous values", is_whole && (is_replaced || is_written(&deleted.prev_kvs)));
+    Ok(())
+}
