@@ -32,14 +32,17 @@ pub(super) async fn run(desk: &Desk) {
         let outcome = timeout(ROUND_TIMEOUT, round(desk, number)).await;
         match outcome.unwrap_or_else(|_| Err(Status::deadline_exceeded("the round timed out"))) {
             Ok(()) => finished += 1,
-            Err(status) if must_succeed => desk.oracle.violation(format!("bulk work fails: {}", status.message())),
+            Err(status) if must_succeed => desk
+                .oracle
+                .violation(format!("bulk work fails: {}", status.message())),
             Err(_) => desk.oracle.unknown(),
         }
         sleep(between_ms(200, 1_500)).await;
     }
     desk.note(&format!("{finished} rounds of bulk work were checked"));
     if finished == 0 {
-        desk.oracle.violation("no round of bulk work finished: the run tested too little");
+        desk.oracle
+            .violation("no round of bulk work finished: the run tested too little");
     }
 }
 
@@ -47,7 +50,9 @@ async fn any_replica(desk: &Desk) -> Result<KvClient<Channel>, Status> {
     let address = &desk.seeds[entropy::random_u64() as usize % desk.seeds.len()];
     let endpoint = channel_endpoint(address, CONNECT_TIMEOUT).expect("a valid address");
     let channel = connect(&endpoint, Arc::clone(&desk.network)).await;
-    channel.map(KvClient::new).map_err(|_| Status::unavailable("cannot connect"))
+    channel
+        .map(KvClient::new)
+        .map_err(|_| Status::unavailable("cannot connect"))
 }
 
 /// Writes all keys, compacts, reads them back in both ways, and deletes them.
@@ -66,14 +71,21 @@ async fn round(desk: &Desk, number: u8) -> Result<(), Status> {
         ..TxnRequest::default()
     };
     let mut writer = any_replica(desk).await?;
-    let revision = writer.txn(write).await?.into_inner().header.unwrap_or_default().revision;
+    let revision = writer
+        .txn(write)
+        .await?
+        .into_inner()
+        .header
+        .unwrap_or_default()
+        .revision;
     let physical = false;
     writer.compact(CompactionRequest { revision, physical }).await?;
 
     let check = |what: &str, is_right: bool| {
         desk.oracle.judged(1);
         if !is_right {
-            desk.oracle.violation(format!("{what} at revision {revision} is wrong"));
+            desk.oracle
+                .violation(format!("{what} at revision {revision} is wrong"));
         }
     };
     let is_written = |rows: &[KeyValue]| {
@@ -89,7 +101,10 @@ async fn round(desk: &Desk, number: u8) -> Result<(), Status> {
         ..RangeRequest::default()
     };
     let mut reader = any_replica(desk).await?;
-    check("a list", is_written(&reader.range(all(revision)).await?.get_ref().kvs));
+    check(
+        "a list",
+        is_written(&reader.range(all(revision)).await?.get_ref().kvs),
+    );
     match reader.range(all(revision - 1)).await {
         Err(status) if status.code() != Code::OutOfRange => return Err(status),
         compacted => check("a list before the compaction", compacted.is_err()),
@@ -109,6 +124,9 @@ async fn round(desk: &Desk, number: u8) -> Result<(), Status> {
     // A late request of an earlier round may have replaced or deleted the keys.
     let is_replaced = deleted.prev_kvs.iter().all(|row| row.mod_revision > revision);
     let is_whole = deleted.prev_kvs.len() as i64 == deleted.deleted;
-    check("the previous values", is_whole && (is_replaced || is_written(&deleted.prev_kvs)));
+    check(
+        "the previous values",
+        is_whole && (is_replaced || is_written(&deleted.prev_kvs)),
+    );
     Ok(())
 }

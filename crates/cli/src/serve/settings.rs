@@ -152,12 +152,13 @@ impl Settings {
                     _ => Err("expected a size from 1 byte to 10MiB".to_owned()),
                 }
             })?,
-            watch_progress_interval: values.parse("watch-progress-notify-interval", |text| {
-                match duration(text, None)? {
+            watch_progress_interval: values.parse(
+                "watch-progress-notify-interval",
+                |text| match duration(text, None)? {
                     interval if interval >= Duration::from_millis(100) => Ok(interval),
                     _ => Err("expected at least 100ms".to_owned()),
-                }
-            })?,
+                },
+            )?,
             leases: LeasePolicy {
                 orphan_grace: values.parse("lease-orphan-grace", |text| {
                     (!is_off(text)).then(|| duration(text, None)).transpose()

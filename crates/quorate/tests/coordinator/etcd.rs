@@ -1,10 +1,14 @@
 //! etcd's clients, at every replica.
 
+use futures_util::{StreamExt, stream};
 use quorate_api::etcdserverpb::compare::TargetUnion;
 use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::lease_client::LeaseClient;
+use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::request_op::Request as Op;
 use quorate_api::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest,
+    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest,
+    RequestOp, ResponseHeader, SnapshotRequest, TxnRequest,
 };
 use tonic::Code;
 use tonic::transport::Channel;
@@ -201,5 +205,39 @@ async fn large_responses_arrive_whole_at_every_replica() {
         let deleted = soon(client.delete_range(delete)).await.unwrap().into_inner();
         assert!(deleted.prev_kvs == listed.kvs);
     }
+    cluster.stop().await;
+}
+
+/// Neither response can finish before the keepalive, because their clients read them only afterwards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_keepalive_waits_for_no_list_and_no_snapshot() {
+    let cluster = Cluster::start(1).await;
+    let mut keys = KvClient::new(cluster.channel(0));
+    for number in 0..12 {
+        soon(keys.put(put(&format!("k{number}"), vec![0; 1_000_000])))
+            .await
+            .unwrap();
+    }
+    let all = RangeRequest {
+        range_end: "l".into(),
+        ..get("k")
+    };
+    let list = soon(keys.range_stream(all)).await.unwrap().into_inner();
+    let mut maintenance = MaintenanceClient::new(cluster.channel(0));
+    let snapshot = soon(maintenance.snapshot(SnapshotRequest {}))
+        .await
+        .unwrap()
+        .into_inner();
+
+    let mut leases = LeaseClient::new(cluster.channel(0));
+    soon(leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 600 }))
+        .await
+        .unwrap();
+    let renewals = leases.lease_keep_alive(stream::iter([LeaseKeepAliveRequest { id: 1 }]));
+    let mut renewals = soon(renewals).await.unwrap().into_inner();
+    assert_eq!(soon(renewals.message()).await.unwrap().unwrap().ttl, 600);
+
+    assert_eq!(soon(list.map(Result::unwrap).count()).await, 12);
+    assert!(soon(snapshot.map(Result::unwrap).count()).await > 12);
     cluster.stop().await;
 }
