@@ -126,9 +126,10 @@ def one_round(fault, name, store, milvus, given):
         fell = milvus.fell()
     finally:
         running.stop()
-    store.mend()
-    milvus.mend()
-    probes.drop("smoke", name)
+    if not fell:
+        store.mend()
+        milvus.mend()
+        probes.drop("smoke", name)
     return gaps, fell, running.failures(), observed or {}
 
 
@@ -145,6 +146,9 @@ def run(given, directory):
             # In turns, so that an hour of the machine is not one fault's alone.
             for number in range(1, rounds + 1):
                 for fault in [] if given.standalone else given.fault:
+                    # Milvus does not always recover from losing several processes, so later rounds would mean nothing.
+                    if milvus.fell():
+                        break
                     outcome = one_round(fault, f"round_{fault}_{number}".replace("-", "_"), store, milvus, given)
                     report.add(name, fault, number, *outcome)
             if not given.standalone:

@@ -9,7 +9,7 @@ services:
   a: &replica
     environment: &policy
       # Without this, a crashed client's lease lasts until its TTL runs out, as in etcd. See docs/milvus.md.
-      QUORATE_LEASE_ORPHAN_GRACE: 1s
+      QUORATE_LEASE_ORPHAN_GRACE: 1500ms
       # Milvus never compacts; its own manifests give etcd these.
       QUORATE_AUTO_COMPACTION_MODE: revision
       QUORATE_AUTO_COMPACTION_RETENTION: "1000"

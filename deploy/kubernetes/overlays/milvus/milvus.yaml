@@ -8,10 +8,9 @@ spec:
       containers:
         - name: quorate
           env:
-            # A lease whose keeper's connection breaks is revoked when nobody keeps it for so long: a crashed coordinator of Milvus
-            # is replaced within a second or two, not when its session's 60 s are over.
+            # Without this, a crashed client's lease lasts until its TTL runs out, as in etcd. See docs/milvus.md.
             - name: QUORATE_LEASE_ORPHAN_GRACE
-              value: 1s
+              value: 1500ms
             # Milvus never compacts; its own manifests give etcd these.
             - name: QUORATE_AUTO_COMPACTION_MODE
               value: revision
