@@ -83,10 +83,11 @@ async fn fetch(services: &LeaderServices, previous: LeaderTerm) -> Option<Vec<Id
     let Some(member) = member else {
         return Some(Vec::new());
     };
-    let mut client = services.peers.get(&member).ok()?.forwarding();
-    let request = wire::IdleLeasesRequest {
+    let peer = services.peers.get(&member).ok()?;
+    let mut client = peer.forwarding();
+    let request = peer.request(wire::IdleLeasesRequest {
         term: previous.term.0,
-    };
+    });
     match timeout(CALL_TIMEOUT, client.idle_leases(request)).await.ok()? {
         Ok(response) => Some(convert::from_idle(response.into_inner())),
         Err(status) if status.code() == Code::Unimplemented => Some(Vec::new()),
