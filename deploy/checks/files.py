@@ -21,7 +21,7 @@ NAMESPACE = "coordinator"
 UNIT = Path("deploy/systemd/quorate.service")
 PROMETHEUS = Path("deploy/prometheus")
 DASHBOARD = Path("deploy/grafana/quorate.json")
-METRIC = re.compile(r"\bquorate_[a-z0-9_]+")
+METRIC = re.compile(r"\b(?:quorate|grpc_server|process)_[a-z0-9_]+")
 
 
 def compose(report):

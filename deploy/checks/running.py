@@ -136,6 +136,8 @@ def group(report, binary, what, environments, health, metrics, directory):
             report.check(subprocess.run(command).returncode == 0, f"{what}: the health check of a ready replica fails")
         have = set()
         for replica in replicas:
+            # A gRPC method has series from its first call on.
+            urllib.request.urlopen(f"http://{replica.address}:2379/v3/maintenance/status", b"{}", timeout=30).close()
             have |= exposed(replica.get("/metrics")[1])
         for where, names in metrics.items():
             missing = [name for name in names if name not in have]

@@ -170,6 +170,50 @@ groups:
             change, and clients that use request ids retry them safely. A steady rate means that a majority does not
             respond in time.
 
+      # Only unary etcd calls: the coordinator API redirects clients with an error, and streams end with one on a restart.
+      - alert: QuorateCallsFail
+        expr: |
+          sum by (job, namespace, grpc_method) (rate(grpc_server_handled_total{job=~"quorate.*", grpc_type="unary",
+            grpc_code=~"Internal|DataLoss|DeadlineExceeded|ResourceExhausted|Unavailable",
+            grpc_service=~"etcdserverpb.*"}[5m]))
+            / sum by (job, namespace, grpc_method) (rate(grpc_server_handled_total{job=~"quorate.*", grpc_type="unary",
+            grpc_service=~"etcdserverpb.*"}[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: etcd calls fail
+          description: >-
+            {{ $value | humanizePercentage }} of the {{ $labels.grpc_method }} calls to {{ $labels.job }}
+            {{ $labels.namespace }} fail for a reason other than the request itself.
+
+      - alert: QuorateReadsSlow
+        expr: |
+          histogram_quantile(0.99, sum by (job, namespace, instance, le) (
+            rate(grpc_server_handling_seconds_bucket{job=~"quorate.*", grpc_method="Range"}[5m]))) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: etcd reads are slow
+          description: >-
+            The 99th percentile of Range latency on {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }})
+            is above 500 ms.
+
+      # Client connections are limited to what leaves 1,024 files, or half of the limit, for the log and the peers.
+      - alert: QuorateFilesNearLimit
+        expr: |
+          process_open_fds{job=~"quorate.*"}
+            > 0.7 * (process_max_fds - clamp_max(process_max_fds / 2, 1024))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica will soon reject new connections
+          description: >-
+            {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) has {{ $value }} open files. Raise the
+            limit on open files, or look for a client that leaks connections.
+
       - alert: QuorateKeysNearQuota
         expr: quorate_kv_bytes > 0.8 * quorate_kv_quota_bytes
         for: 2m

@@ -131,3 +131,73 @@ tests:
             exp_annotations:
               summary: A replica is behind
               description: b of quorate  has 6000 entries to apply.
+
+  # A quarter of the puts fail. A client's own mistakes, redirects and the calls of other jobs do not count.
+  - interval: 1m
+    input_series:
+      - series: 'grpc_server_handled_total{job="quorate", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_code="OK"}'
+        values: 0+30x20
+      - series: 'grpc_server_handled_total{job="quorate", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_code="Unavailable"}'
+        values: 0+10x20
+      - series: 'grpc_server_handled_total{job="quorate", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Txn", grpc_code="InvalidArgument"}'
+        values: 0+10x20
+      - series: 'grpc_server_handled_total{job="quorate", grpc_type="unary", grpc_service="quorate.v1.Root", grpc_method="CreateDatabase", grpc_code="Unavailable"}'
+        values: 0+10x20
+      - series: 'grpc_server_handled_total{job="etcd", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_code="Unavailable"}'
+        values: 0+10x20
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: QuorateCallsFail
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: quorate
+              grpc_method: Put
+            exp_annotations:
+              summary: etcd calls fail
+              description: 25% of the Put calls to quorate  fail for a reason other than the request itself.
+
+  # Replica a has slow reads and few files left; b has neither.
+  - interval: 1m
+    input_series:
+      - series: 'grpc_server_handling_seconds_bucket{job="quorate", instance="a", grpc_method="Range", le="0.256"}'
+        values: 0+90x20
+      - series: 'grpc_server_handling_seconds_bucket{job="quorate", instance="a", grpc_method="Range", le="1.024"}'
+        values: 0+100x20
+      - series: 'grpc_server_handling_seconds_bucket{job="quorate", instance="a", grpc_method="Range", le="+Inf"}'
+        values: 0+100x20
+      - series: 'grpc_server_handling_seconds_bucket{job="quorate", instance="b", grpc_method="Range", le="0.256"}'
+        values: 0+100x20
+      - series: 'grpc_server_handling_seconds_bucket{job="quorate", instance="b", grpc_method="Range", le="+Inf"}'
+        values: 0+100x20
+      - series: 'process_open_fds{job="quorate", instance="a"}'
+        values: 400x20
+      - series: 'process_max_fds{job="quorate", instance="a"}'
+        values: 1024x20
+      - series: 'process_open_fds{job="quorate", instance="b"}'
+        values: 400x20
+      - series: 'process_max_fds{job="quorate", instance="b"}'
+        values: 4096x20
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: QuorateReadsSlow
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: quorate
+              instance: a
+            exp_annotations:
+              summary: etcd reads are slow
+              description: The 99th percentile of Range latency on a (quorate ) is above 500 ms.
+      - eval_time: 15m
+        alertname: QuorateFilesNearLimit
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: quorate
+              instance: a
+            exp_annotations:
+              summary: A replica will soon reject new connections
+              description: >-
+                a (quorate ) has 400 open files. Raise the limit on open files, or look for a client that leaks
+                connections.
