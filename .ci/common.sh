@@ -43,7 +43,7 @@ tools() {
     need cc=gcc protoc=protobuf-compiler python3=python3 setpriv=util-linux
     [[ -f /usr/include/stdlib.h && -f /usr/include/google/protobuf/descriptor.proto ]] || install_packages libc6-dev libprotobuf-dev
     python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
-    [[ -x $target/etcd-debian/usr/bin/etcd ]] || tests/etcd/install "$target/etcd-debian"
+    [[ -x $target/etcd-debian/usr/bin/3.4/etcdctl ]] || tests/etcd/install "$target/etcd-debian"
     export QUORATE_ETCD_BIN=$target/etcd-debian/usr/bin QUORATE_REQUIRE_ETCD=1
     cargo fetch --locked --quiet
 }

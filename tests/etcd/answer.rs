@@ -32,6 +32,7 @@ const OWN: &[&str] = &[
     "took",
     "remaining_bytes",
     "token",
+    "etcdserver",
     "blob",
 ];
 /// What else members have of their own.

@@ -40,4 +40,5 @@ pub(crate) const AREAS: &[Area] = &[
     area("election"),
     area("auth"),
     area("auth_calls"),
+    area("gateway"),
 ];

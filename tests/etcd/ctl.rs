@@ -33,9 +33,15 @@ impl Ctl {
     }
 
     fn command(&self, arguments: &[String]) -> Command {
+        // With a scheme, etcdctl 3.4 sends the whole URL as `:authority`.
+        let scheme = if self.address.contains("://") {
+            ""
+        } else {
+            "http://"
+        };
         let mut command = Command::new(&self.program);
         command
-            .args(["--endpoints", &self.address])
+            .args(["--endpoints", &format!("{scheme}{}", self.address)])
             .args(arguments)
             .env_clear()
             // Threads of a program that does one call cost more than they bring.

@@ -1,7 +1,7 @@
 //! Quorate beside a real etcd: the same calls to both, and the answers compared.
 //!
 //! One node of etcd and three replicas of Quorate are started for each area, and each of hundreds of operations (see
-//! `script`) is done at both: with etcdctl, and with a client that can set every field of every message. Answers are compared
+//! `script`) is done at both: with etcdctl 3.4 and 3.5, over HTTP, and with a client that can set every field of every message. Answers are compared
 //! field by field, errors with their codes and texts; ids, terms and the like are masked (see `answer`). Differences that are on
 //! purpose stand in the file `differences`. Then the crate `etcd-client` tells a story at both (see `client`), and random
 //! transactions follow; `QUORATE_SEED=7` replays one seed.
@@ -21,6 +21,7 @@ mod answer;
 mod areas;
 mod client;
 mod ctl;
+mod http;
 mod known;
 mod message;
 mod random;
@@ -35,7 +36,7 @@ mod tls;
 mod tools;
 
 use std::future::Future;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -80,6 +81,17 @@ fn main() -> ExitCode {
         let obstacle = obstacle(area.waits_for);
         trials.push(trial(area.name.to_owned(), obstacle, |programs| {
             blocking(in_area(area, programs))
+        }));
+    }
+    for area in AREAS.iter().filter(|area| area.name.starts_with("etcdctl")) {
+        let missing = programs().and_then(|programs| old_etcdctl(&programs)).err();
+        let name = format!("{}_3_4", area.name);
+        trials.push(trial(name, missing.map(Obstacle::Missing), move |programs| {
+            blocking(async move {
+                let mut run = Run::with_etcdctl(area.name, &programs, &old_etcdctl(&programs)?).await?;
+                run.script(&area.script()?).await?;
+                run.finish(area.name).await
+            })
         }));
     }
     for (name, part, waits_for) in PARTS {
@@ -171,6 +183,18 @@ fn programs() -> Result<PathBuf, String> {
             program.display()
         )),
         None => Ok(directory),
+    }
+}
+
+/// The directory of etcdctl 3.4.
+fn old_etcdctl(programs: &Path) -> Result<PathBuf, String> {
+    let directory = programs.join("3.4");
+    match directory.join("etcdctl").is_file() {
+        true => Ok(directory),
+        false => Err(format!(
+            "{} has no etcdctl; run tests/etcd/install",
+            directory.display()
+        )),
     }
 }
 

@@ -39,10 +39,15 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) async fn start(area: &str, programs: &Path) -> Result<Self, String> {
+        Self::with_etcdctl(area, programs, programs).await
+    }
+
+    /// The same with the etcdctl in the directory `etcdctl`.
+    pub(crate) async fn with_etcdctl(area: &str, programs: &Path, etcdctl: &Path) -> Result<Self, String> {
         let servers = Servers::start(programs).await?;
         Ok(Self {
-            etcd: Side::new(&servers.etcd(), programs),
-            quorate: Side::new(&servers.other(), programs),
+            etcd: Side::new(&servers.etcd(), etcdctl),
+            quorate: Side::new(&servers.other(), etcdctl),
             ledger: Ledger::of(area)?,
             servers,
             steps: 0,
@@ -74,6 +79,7 @@ impl Run {
         let etcd = etcd.swap_remove(0);
         let revision = etcd
             .get("header.revision")
+            .or_else(|| etcd.get("body.header.revision"))
             .and_then(|revision| revision.parse().ok());
         self.revision = self.revision.max(revision.unwrap_or_default());
         if let Some(wrong) = ["missing", "script"].iter().find_map(|path| etcd.get(path)) {

@@ -23,10 +23,15 @@
 //! close w                             ends it; what came meanwhile and was not taken is a difference
 //! ctl get a -w json                   etcdctl; lines that begin with `|` are its standard input
 //! follow 6 watch a --rev=1            etcdctl until it has printed six lines
+//! get /health                         an HTTP request
+//! post /v3/kv/put {"key": "YQ=="}     one with a body
+//! lines 2 /v3/watch {...}             the same, until two lines have come
 //! $times(129)[key: "k#"]              a text again and again, with its number for `#`
 //! ```
 
 use std::collections::BTreeMap;
+
+use crate::http::Request;
 
 /// One operation.
 #[derive(Debug, Clone)]
@@ -85,6 +90,7 @@ pub(crate) enum Act {
     Close {
         stream: String,
     },
+    Http(Request),
     Ctl {
         arguments: Vec<String>,
         input: String,
@@ -146,6 +152,16 @@ pub(crate) fn call(text: String) -> Result<Step, String> {
     step(0, &text, String::new()).map_err(|why| format!("{why}: {text}"))
 }
 
+fn http(method: &'static str, text: &str, lines_max: usize) -> Act {
+    let (path, body) = split(text);
+    Act::Http(Request {
+        method,
+        path: path.to_owned(),
+        body: body.to_owned(),
+        lines_max,
+    })
+}
+
 fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
     let (word, rest) = split(text);
     if word == "as" {
@@ -160,6 +176,12 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
             arguments: words(rest)?,
             input,
         },
+        "get" => http("GET", rest, usize::MAX),
+        "post" => http("POST", rest, usize::MAX),
+        "lines" => {
+            let (lines, rest) = split(rest);
+            http("POST", rest, lines.parse().map_err(|_| "how many lines?")?)
+        }
         "follow" => {
             let (lines, rest) = split(rest);
             let lines = lines.parse().map_err(|_| "how many lines?")?;

@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 
 use crate::answer::{Answer, Line};
 use crate::ctl::Ctl;
+use crate::http;
 use crate::message;
 use crate::raw::{Raw, Stream, told};
 use crate::script::{Act, How, Step, expand};
@@ -24,6 +25,7 @@ const SEEN_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Side {
+    addresses: Vec<String>,
     raws: Vec<Raw>,
     ctls: Vec<Ctl>,
     /// The endpoint that was spoken with last.
@@ -39,6 +41,7 @@ pub(crate) struct Side {
 impl Side {
     pub(crate) fn new(addresses: &[String], programs: &Path) -> Self {
         Self {
+            addresses: addresses.to_vec(),
             raws: addresses.iter().map(|address| Raw::new(address)).collect(),
             ctls: addresses
                 .iter()
@@ -153,6 +156,10 @@ impl Side {
             Act::Close { stream } => {
                 let stream = self.streams.remove(stream).ok_or("no such stream")?;
                 stream.close().await
+            }
+            Act::Http(request) => {
+                self.catch_up().await?;
+                http::send(&self.addresses[self.at], request, self.token.as_deref()).await?
             }
             Act::Ctl { arguments, input } => {
                 let arguments = self.expanded(arguments)?;
