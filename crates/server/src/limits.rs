@@ -20,6 +20,14 @@ pub const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 pub const CLIENT_HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
 /// A client of the JSON gateway has this long to send its request, or the first one of a stream.
 pub const GATEWAY_BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The largest response that the gateway converts to JSON, in protobuf bytes.
+pub const GATEWAY_RESPONSE_BYTES_MAX: u32 = 64 << 20;
+/// A larger response is converted on a blocking thread, and needs a share of the gateway's budget.
+pub const GATEWAY_SMALL_RESPONSE_BYTES: u32 = 128 << 10;
+/// The budget for large gateway responses in flight, in protobuf bytes.
+pub const GATEWAY_BUDGET_BYTES: usize = 128 << 20;
+/// The longest wait for that budget.
+pub const GATEWAY_BUDGET_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Between two HTTP/2 pings to a silent client, and the time it has to answer: a dead connection is noticed in twice this. Clients ask later,
 /// so this is how one learns that a firewall has forgotten its connection to the leader. With 5 s the simulation found clients that
 /// were still without answers when everything had been well for as long.

@@ -134,6 +134,20 @@ async fn bad_requests_get_an_error_and_write_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_response_arrives_whole() {
+    let cluster = Cluster::start(1).await;
+    let address = &cluster.listed[0].client_address;
+    let value = "MTIz".repeat(100_000);
+    for key in ["YQ==", "Yg=="] {
+        post(address, "kv/put", json!({"key": key, "value": value})).await;
+    }
+    let range = post(address, "kv/range", json!({"key": "AA==", "range_end": "AA=="})).await;
+    assert_eq!(range["count"], "2");
+    assert!(range["kvs"][0]["value"] == value && range["kvs"][1]["value"] == value);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_keepalive_connection_does_not_orphan_its_lease() {
     let cluster = Cluster::configured(1, |_, builder| {
         builder.leases(LeasePolicy {

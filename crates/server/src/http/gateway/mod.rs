@@ -21,11 +21,12 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use prost_reflect::MethodDescriptor;
 use quorate_host::Connection;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::Status;
 
 use crate::descriptors;
-use crate::limits::GATEWAY_BODY_TIMEOUT;
+use crate::limits::{GATEWAY_BODY_TIMEOUT, GATEWAY_BUDGET_BYTES};
 use crate::metrics::MeteredRoutes;
 use requests::Requests;
 use responses::Responses;
@@ -35,6 +36,7 @@ struct Gateway {
     /// By the path below `/v3/`: the gRPC path and its method.
     methods: HashMap<&'static str, (&'static str, MethodDescriptor)>,
     json_bytes_max: usize,
+    budget: Arc<Semaphore>,
 }
 
 /// `message_bytes_max` is the services' limit on a gRPC message.
@@ -52,6 +54,7 @@ pub(super) fn router(routes: MeteredRoutes, message_bytes_max: usize) -> Router 
         methods,
         // Base64 adds a third; the rest is for field names.
         json_bytes_max: message_bytes_max.saturating_mul(2),
+        budget: Arc::new(Semaphore::new(GATEWAY_BUDGET_BYTES)),
     };
     Router::new()
         .route("/v3/{*path}", any(handle))
@@ -104,7 +107,7 @@ impl Gateway {
         };
 
         let response = self.routes.call(grpc_request(parts, grpc_path, body)).await;
-        let responses = Responses::new(response, method.output());
+        let responses = Responses::new(response, method.output(), Arc::clone(&self.budget));
         match method.is_server_streaming() {
             true => Ok(streamed(responses).await),
             false => Ok(json(responses.unary().await?.into())),

@@ -1,13 +1,20 @@
 //! Reads gRPC responses and writes them, and errors, as JSON in the shapes of etcd 3.5.
 
+use std::sync::Arc;
+
 use axum::body::Bytes;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
 use prost::bytes::{Buf, BytesMut};
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Code, Status};
+
+use crate::limits::{GATEWAY_BUDGET_WAIT_MAX, GATEWAY_RESPONSE_BYTES_MAX, GATEWAY_SMALL_RESPONSE_BYTES};
 
 /// The compression flag and the length.
 const FRAME_HEAD_BYTES: usize = 5;
@@ -19,45 +26,82 @@ pub(super) struct Responses {
     /// Set once the call has ended.
     status: Option<Status>,
     descriptor: MessageDescriptor,
+    /// One permit for each byte of large messages, which the gateway holds whole until they are sent.
+    budget: Arc<Semaphore>,
+}
+
+/// A converted message, which returns its share of the budget when the connection has sent it.
+struct Json {
+    text: Vec<u8>,
+    _share: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Json {
+    fn as_ref(&self) -> &[u8] {
+        &self.text
+    }
 }
 
 impl Responses {
-    pub(super) fn new(response: Response<Body>, descriptor: MessageDescriptor) -> Self {
+    pub(super) fn new(
+        response: Response<Body>,
+        descriptor: MessageDescriptor,
+        budget: Arc<Semaphore>,
+    ) -> Self {
         Self {
             status: Status::from_header_map(response.headers()),
             body: response.into_body(),
             buffer: BytesMut::new(),
             descriptor,
+            budget,
         }
     }
 
     /// The only response of a unary call.
     pub(super) async fn unary(mut self) -> Result<Bytes, Status> {
-        let message = self.next().await?;
-        let message = message.ok_or_else(|| Status::internal("the call returned no response"))?;
+        let json = self.next(["", ""]).await?;
         // The status follows the message.
-        self.next().await?;
-        encode(b"", &message, b"")
+        self.fill(1).await?;
+        json.ok_or_else(|| Status::internal("the call returned no response"))
     }
 
     /// The next line of a stream, or `None` at its end.
     pub(super) async fn line(&mut self) -> Result<Option<Bytes>, Status> {
-        let message = self.next().await?;
-        message
-            .map(|message| encode(b"{\"result\":", &message, b"}\n"))
-            .transpose()
+        self.next(["{\"result\":", "}\n"]).await
     }
 
-    async fn next(&mut self) -> Result<Option<DynamicMessage>, Status> {
-        loop {
-            if let Some(bytes) = self.buffered() {
-                let message = DynamicMessage::decode(self.descriptor.clone(), bytes);
-                return message
-                    .map(Some)
-                    .map_err(|error| Status::internal(error.to_string()));
-            }
+    async fn next(&mut self, around: [&'static str; 2]) -> Result<Option<Bytes>, Status> {
+        if !self.fill(FRAME_HEAD_BYTES).await? {
+            return Ok(None);
+        }
+        self.buffer.advance(1);
+        let length = self.buffer.get_u32();
+        let share = reserve(&self.budget, length).await?;
+        let length = length as usize;
+        if !self.fill(length).await? {
+            return Err(Status::internal("the call ended within a response"));
+        }
+        let message = self.buffer.split_to(length).freeze();
+        if self.buffer.is_empty() {
+            // An idle watch must not keep the memory of its largest response.
+            self.buffer = BytesMut::new();
+        }
+        let descriptor = self.descriptor.clone();
+        let Some(share) = share else {
+            return Ok(Some(convert(descriptor, message, around)?.into()));
+        };
+        let converted = spawn_blocking(move || {
+            let text = convert(descriptor, message, around)?;
+            Ok(Some(Bytes::from_owner(Json { text, _share: share })))
+        });
+        converted.await.map_err(internal)?
+    }
+
+    /// Reads until the buffer has this many bytes. False if the call has ended successfully before that.
+    async fn fill(&mut self, bytes: usize) -> Result<bool, Status> {
+        while self.buffer.len() < bytes {
             match &self.status {
-                Some(status) if status.code() == Code::Ok => return Ok(None),
+                Some(status) if status.code() == Code::Ok => return Ok(false),
                 Some(status) => return Err(status.clone()),
                 None => {}
             }
@@ -68,31 +112,51 @@ impl Responses {
                 Err(frame) => self.status = frame.trailers_ref().and_then(Status::from_header_map),
             }
         }
-    }
-
-    fn buffered(&mut self) -> Option<Bytes> {
-        let length = self.buffer.get(1..FRAME_HEAD_BYTES)?.get_u32() as usize;
-        if self.buffer.len() < FRAME_HEAD_BYTES + length {
-            return None;
-        }
-        self.buffer.advance(FRAME_HEAD_BYTES);
-        let message = self.buffer.split_to(length).freeze();
-        if self.buffer.is_empty() {
-            // An idle watch must not keep the memory of its largest response.
-            self.buffer = BytesMut::new();
-        }
-        Some(message)
+        Ok(true)
     }
 }
 
-fn encode(before: &[u8], message: &DynamicMessage, after: &[u8]) -> Result<Bytes, Status> {
+/// `None` for a small message.
+async fn reserve(budget: &Arc<Semaphore>, bytes: u32) -> Result<Option<OwnedSemaphorePermit>, Status> {
+    if bytes <= GATEWAY_SMALL_RESPONSE_BYTES {
+        return Ok(None);
+    }
+    if bytes > GATEWAY_RESPONSE_BYTES_MAX {
+        return Err(Status::resource_exhausted(format!(
+            "the call was executed, but its response of {bytes} bytes exceeds the gateway's limit of \
+             {GATEWAY_RESPONSE_BYTES_MAX}; set a limit on the range, or use gRPC"
+        )));
+    }
+    match timeout(
+        GATEWAY_BUDGET_WAIT_MAX,
+        Arc::clone(budget).acquire_many_owned(bytes),
+    )
+    .await
+    {
+        Ok(Ok(share)) => Ok(Some(share)),
+        _ => Err(Status::resource_exhausted(
+            "the call was executed, but the gateway is sending too many large responses",
+        )),
+    }
+}
+
+fn convert(
+    descriptor: MessageDescriptor,
+    message: Bytes,
+    [before, after]: [&str; 2],
+) -> Result<Vec<u8>, Status> {
+    let message = DynamicMessage::decode(descriptor, message).map_err(internal)?;
     let options = SerializeOptions::new().use_proto_field_name(true);
-    let mut json = before.to_vec();
+    let mut json = before.as_bytes().to_vec();
     message
         .serialize_with_options(&mut serde_json::Serializer::new(&mut json), &options)
-        .map_err(|error| Status::internal(error.to_string()))?;
-    json.extend_from_slice(after);
-    Ok(json.into())
+        .map_err(internal)?;
+    json.extend_from_slice(after.as_bytes());
+    Ok(json)
+}
+
+fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
 }
 
 pub(super) fn error(status: &Status) -> Bytes {
@@ -127,5 +191,56 @@ pub(super) fn http_status(code: Code) -> StatusCode {
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use quorate_api::etcdserverpb::SnapshotResponse;
+
+    use super::*;
+    use crate::descriptors;
+
+    fn responses(length: u32, message: &[u8], budget: &Arc<Semaphore>) -> Responses {
+        let frame = [&[0_u8][..], &length.to_be_bytes()[..], message].concat();
+        let response = Response::new(Body::new(axum::body::Body::from(frame)));
+        let descriptor = descriptors::pool().get_message_by_name("etcdserverpb.SnapshotResponse");
+        Responses::new(response, descriptor.unwrap(), Arc::clone(budget))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_response_holds_its_share_of_the_budget_until_it_is_sent() {
+        let message = SnapshotResponse {
+            blob: vec![0; 300_000].into(),
+            ..SnapshotResponse::default()
+        };
+        let message = message.encode_to_vec();
+        let length = u32::try_from(message.len()).unwrap();
+        let budget = Arc::new(Semaphore::new(400_000));
+
+        let first = responses(length, &message, &budget)
+            .line()
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            first,
+            format!("{{\"result\":{{\"blob\":\"{}\"}}}}\n", "A".repeat(400_000))
+        );
+        let second = responses(length, &message, &budget).line().await.unwrap_err();
+        assert!(second.message().contains("too many large responses"), "{second}");
+        assert!(responses(0, &[], &budget).line().await.unwrap().is_some());
+        drop(first);
+        assert_eq!(budget.available_permits(), 400_000);
+
+        let huge = responses(GATEWAY_RESPONSE_BYTES_MAX + 1, &[], &budget)
+            .line()
+            .await;
+        assert!(
+            huge.unwrap_err()
+                .message()
+                .contains("exceeds the gateway's limit")
+        );
     }
 }
