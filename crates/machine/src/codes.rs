@@ -30,6 +30,13 @@ macro_rules! codes {
             }
         }
 
+        crate::stored::stored_with! {
+            $name => u32, concat!("a value of ", stringify!($name)), |code| code.number(), $name::from_number;
+            $name => i32, concat!("a value of ", stringify!($name)),
+                |code| *code as i32,
+                |stored| $name::from_number(u32::try_from(stored).ok()?);
+        }
+
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str(match self {

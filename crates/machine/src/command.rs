@@ -1,9 +1,11 @@
-//! Commands: everything that can change the state. What they mean is decided in `domain`.
+//! The commands that change the state, with the stored form, the feature level and the handler of each.
 //!
-//! An empty database name stands for the default database. How a command is written into an entry, and read back, is the
-//! business of [`crate::entry`].
+//! A command whose arguments are plain strings and numbers uses its stored message as it is. An empty database
+//! name means the default database.
 
 use bytes::Bytes;
+use quorate_format::v1;
+use quorate_format::v1::entry::Command as StoredCommand;
 use quorate_types::{ClientId, Epoch, Index, NodeId};
 
 use crate::clients::IdleClient;
@@ -13,13 +15,22 @@ use crate::domain::index::IndexCommand;
 use crate::domain::kv::KvTxn;
 use crate::domain::pending_member::NewMember;
 use crate::domain::query::QueryCommand;
-use crate::domain::root::{ConsistencyLevel, Properties, Schema};
+use crate::domain::root::{ConsistencyLevel, Properties, Schema, alias, collection, database, partition};
 use crate::domain::session::Worker;
-use crate::entry;
+use crate::domain::{alarm, data, id, index, kv, pending_member, query, session, timestamp};
 use crate::feature::{self, FEATURE_LEVEL_MAX};
 use crate::object_id::LeaseId;
+use crate::reply::{Outcome, Reply};
+use crate::stored::{Stored, stored_as_is, stored_enum, stored_struct};
+use crate::txn::Txn;
 use crate::user::{KvCaller, KvGrant, KvNeed, KvPassword, KvPermission, KvSecret};
-use crate::work::WorkCommand;
+use crate::work::{self, WorkCommand};
+use crate::{entry, lease};
+
+pub use quorate_format::v1::{
+    AllocId, AlterAlias, AlterCollection, AlterDatabase, CreateAlias, CreateDatabase, CreatePartition,
+    DropAlias, DropCollection, DropDatabase, DropPartition, RenameCollection,
+};
 
 /// A change that is proposed. Anything else cannot enter the log: a read is no command.
 #[derive(Debug, Clone, PartialEq)]
@@ -199,30 +210,6 @@ pub struct RequestId {
     pub floor: u64,
 }
 
-/// See [`Command::CreateDatabase`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct CreateDatabase {
-    pub name: String,
-    pub properties: Properties,
-}
-
-/// See [`Command::DropDatabase`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct DropDatabase {
-    pub name: String,
-}
-
-/// See [`Command::AlterDatabase`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct AlterDatabase {
-    pub name: String,
-    pub set: Properties,
-    pub remove: Vec<String>,
-}
-
 /// See [`Command::CreateCollection`].
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)] // The names say it.
@@ -255,95 +242,6 @@ impl CreateCollection {
             partitions: 0,
         }
     }
-}
-
-/// See [`Command::DropCollection`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct DropCollection {
-    pub database: String,
-    /// Not an alias.
-    pub name: String,
-}
-
-/// See [`Command::AlterCollection`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct AlterCollection {
-    pub database: String,
-    /// Or an alias.
-    pub name: String,
-    pub set: Properties,
-    pub remove: Vec<String>,
-    /// `None` leaves it as it is.
-    pub description: Option<String>,
-}
-
-/// See [`Command::RenameCollection`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct RenameCollection {
-    pub database: String,
-    /// Not an alias.
-    pub name: String,
-    pub new_name: String,
-    /// Empty leaves it where it is.
-    pub new_database: String,
-}
-
-/// See [`Command::CreatePartition`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct CreatePartition {
-    pub database: String,
-    /// Or an alias.
-    pub collection: String,
-    pub name: String,
-}
-
-/// See [`Command::DropPartition`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct DropPartition {
-    pub database: String,
-    /// Or an alias.
-    pub collection: String,
-    pub name: String,
-}
-
-/// See [`Command::CreateAlias`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct CreateAlias {
-    pub database: String,
-    /// Not an alias.
-    pub collection: String,
-    pub alias: String,
-}
-
-/// See [`Command::DropAlias`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct DropAlias {
-    pub database: String,
-    pub alias: String,
-}
-
-/// See [`Command::AlterAlias`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct AlterAlias {
-    pub database: String,
-    /// Where it points afterwards; not an alias.
-    pub collection: String,
-    pub alias: String,
-}
-
-/// See [`Command::AllocId`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct AllocId {
-    pub count: u64,
 }
 
 /// See [`Command::OpenSession`].
@@ -426,4 +324,128 @@ impl Command {
             _ => feature::FEATURE_LEVEL_FIRST,
         }
     }
+}
+
+/// Checks permissions and alarms, and then runs the handler of the command.
+pub(crate) fn decide(txn: &mut Txn<'_>, by: Option<&KvCaller>, command: &Command) -> Outcome {
+    if !matches!(command, Command::By(..)) {
+        kv::admit(txn, by, command)?;
+        alarm::permit(txn, command)?;
+    }
+    match command {
+        Command::CreateDatabase(command) => database::create(txn, command),
+        Command::DropDatabase(command) => database::drop_database(txn, command),
+        Command::AlterDatabase(command) => database::alter(txn, command),
+        Command::CreateCollection(command) => collection::create(txn, command),
+        Command::DropCollection(command) => collection::drop_collection(txn, command),
+        Command::AlterCollection(command) => collection::alter(txn, command),
+        Command::RenameCollection(command) => collection::rename(txn, command),
+        Command::CreatePartition(command) => partition::create(txn, command),
+        Command::DropPartition(command) => partition::drop_partition(txn, command),
+        Command::CreateAlias(command) => alias::create(txn, command),
+        Command::DropAlias(command) => alias::drop_alias(txn, command),
+        Command::AlterAlias(command) => alias::alter(txn, command),
+        Command::AllocId(command) => id::allocate(txn, command),
+        Command::OpenSession(command) => session::open(txn, command),
+        Command::CloseSession(command) => session::close(txn, command),
+        Command::ExpireLeases { ids } => lease::expire(txn, ids),
+        Command::RaiseFeatureLevel { level } => feature::raise(txn, *level),
+        Command::RegisterClient { client } => {
+            let log_time = txn.log_time;
+            txn.clients().register(*client, log_time)
+        }
+        Command::EvictClients { clients } => txn.clients().evict(clients),
+        Command::Kv(command) => kv::run(txn, command),
+        Command::CompactKv { revision } => kv::compact(txn, *revision),
+        Command::GrantKvLease { lease, ttl_s } => kv::grant(txn, *lease, *ttl_s),
+        Command::RevokeKvLease { lease } => kv::revoke(txn, *lease),
+        Command::ExpireKvLeases { grants } => kv::expire(txn, grants),
+        Command::KvAuth(change) => kv::change_auth(txn, change),
+        Command::Work(command) => work::decide(txn, command).map(Reply::Work),
+        Command::Query(command) => query::decide(txn, command).map(Reply::Query),
+        Command::Data(command) => data::decide(txn, command).map(Reply::Data),
+        Command::Index(command) => index::decide(txn, command).map(Reply::Index),
+        Command::ReserveTimestamps { until_ms } => timestamp::reserve(txn, *until_ms),
+        Command::SetKvAlarm { alarm, active } => alarm::set(txn, *alarm, *active),
+        Command::AddPendingMember(new) => pending_member::add(txn, new),
+        Command::MovePendingMember { node, peer_address } => {
+            Ok(pending_member::relocate(txn, *node, peer_address))
+        }
+        Command::RemovePendingMember { node } => Ok(pending_member::remove(txn, *node)),
+        Command::By(by, command) => decide(txn, Some(by), command),
+    }
+}
+
+stored_enum! {
+    Command <=> StoredCommand {
+        CreateDatabase(command) <=> CreateDatabase(command);
+        DropDatabase(command) <=> DropDatabase(command);
+        AlterDatabase(command) <=> AlterDatabase(command);
+        CreateCollection(command) <=> CreateCollection(command);
+        DropCollection(command) <=> DropCollection(command);
+        AlterCollection(command) <=> AlterCollection(command);
+        RenameCollection(command) <=> RenameCollection(command);
+        CreatePartition(command) <=> CreatePartition(command);
+        DropPartition(command) <=> DropPartition(command);
+        CreateAlias(command) <=> CreateAlias(command);
+        DropAlias(command) <=> DropAlias(command);
+        AlterAlias(command) <=> AlterAlias(command);
+        AllocId(command) <=> AllocId(command);
+        OpenSession(command) <=> OpenSession(command);
+        CloseSession(command) <=> CloseSession(command);
+        ExpireLeases { ids } <=> ExpireLeases(v1::ExpireLeases { ids });
+        RegisterClient { client } <=> RegisterClient(v1::RegisterClient { client });
+        EvictClients { clients } <=> EvictClients(v1::EvictClients { clients });
+        RaiseFeatureLevel { level } <=> RaiseFeatureLevel(v1::RaiseFeatureLevel { level });
+        CompactKv { revision } <=> CompactKv(v1::CompactKv { revision });
+        GrantKvLease { lease, ttl_s } <=> GrantKvLease(v1::GrantKvLease { lease, ttl_s });
+        RevokeKvLease { lease } <=> RevokeKvLease(v1::RevokeKvLease { lease });
+        ExpireKvLeases { grants } <=> ExpireKvLeases(v1::ExpireKvLeases { grants });
+        Work(command) <=> Work(v1::WorkCommand { command });
+        Query(command) <=> Query(v1::QueryCommand { command });
+        Data(command) <=> Data(v1::DataCommand { command });
+        Index(command) <=> Index(v1::IndexCommand { command });
+        ReserveTimestamps { until_ms } <=> ReserveTimestamps(v1::ReserveTimestamps { until_ms });
+        SetKvAlarm { alarm, active } <=> SetKvAlarm(v1::SetKvAlarm { alarm, active });
+        AddPendingMember(member) <=> AddPendingMember(member);
+        MovePendingMember { node, peer_address } <=> MovePendingMember(v1::MovePendingMember { node, peer_address });
+        RemovePendingMember { node } <=> RemovePendingMember(v1::RemovePendingMember { node });
+    }
+    to_stored {
+        Self::Kv(txn) => StoredCommand::Kv(kv::txn_to_wire(txn.clone())),
+        Self::KvAuth(change) => StoredCommand::KvAuth(kv::auth_to_wire(change.clone())),
+        // The entry stores the caller in a field of its own.
+        Self::By(_, command) => Stored::<StoredCommand>::to_stored(&**command),
+    }
+    from_stored {
+        StoredCommand::Kv(txn) => Self::Kv(kv::txn_from_wire(txn).ok_or("a transaction")?),
+        StoredCommand::KvAuth(change) => Self::KvAuth(kv::auth_from_wire(change).ok_or("a change of users")?),
+    }
+}
+
+stored_as_is!(
+    CreateDatabase,
+    DropDatabase,
+    AlterDatabase,
+    DropCollection,
+    AlterCollection,
+    RenameCollection,
+    CreatePartition,
+    DropPartition,
+    CreateAlias,
+    DropAlias,
+    AlterAlias,
+    AllocId
+);
+
+stored_struct! {
+    CreateCollection <=> v1::CreateCollection {
+        database, name, description, schema, shards, consistency_level, properties, partitions
+    }
+    OpenSession <=> v1::OpenSession { worker, ttl_ms }
+    CloseSession <=> v1::CloseSession { epoch; session_id: session }
+    IdleClient <=> v1::IdleClient { client; last_used_ms: last_used }
+    KvGrant <=> v1::KvGrant { lease, granted }
+    KvCaller <=> v1::KvCaller { user, revision }
+    RequestId <=> v1::RequestId { client, sequence, floor }
 }

@@ -9,7 +9,8 @@ use crate::domain::session;
 use crate::object_id::LeaseId;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
-use crate::table::{Rows, Table, TableTag, Value};
+use crate::stored::stored_row;
+use crate::table::{Rows, Table, TableTag};
 use crate::txn::Txn;
 use quorate_format::v1;
 
@@ -24,18 +25,9 @@ pub struct Lease {
     pub ttl_ms: u64,
 }
 
-impl Value<LeaseId> for Lease {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::LeaseRow { ttl_ms: self.ttl_ms })
-    }
-
-    fn decode(id: LeaseId, bytes: &[u8]) -> Option<Self> {
-        let row: v1::LeaseRow = prost::Message::decode(bytes).ok()?;
-        Some(Self {
-            id,
-            ttl_ms: row.ttl_ms,
-        })
-    }
+stored_row! {
+    Lease <=> v1::LeaseRow { ttl_ms }
+    key LeaseId = id => [id];
 }
 
 /// Grants a lease under a new id.

@@ -5,7 +5,7 @@
 //! on purpose: clocks, chance, threads, files, networks. Time arrives as the stamp of an entry and randomness as a field of
 //! a command; a timer that runs out is a command that the leader proposes.
 //!
-//! Where things are: `machine` dispatches, `domain/*` decides, `txn` and `table` are what a decision may see and write,
+//! Where things are: `command` dispatches, `domain/*` decides, `txn` and `table` are what a decision may see and write,
 //! `work` knows what workers
 //! hold, `keyspace` holds rows and their history, `clients` makes numbered writes happen once, `image` is what readers get,
 //! `snapshot` is what a new replica gets.
@@ -33,6 +33,7 @@ mod reply;
 mod resource;
 mod snapshot;
 mod state;
+mod stored;
 mod table;
 mod txn;
 mod user;
@@ -41,11 +42,7 @@ mod work;
 pub use answer::{decode as decode_outcome, encode as encode_outcome};
 pub use audit::Damage;
 pub use clients::IdleClient;
-pub use command::{
-    AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, Command, CreateAlias,
-    CreateCollection, CreateDatabase, CreatePartition, DropAlias, DropCollection, DropDatabase,
-    DropPartition, KvAuthChange, OpenSession, RenameCollection, RequestId,
-};
+pub use command::*;
 pub use domain::alarm::{KvAlarm, KvAlarmKind};
 pub use domain::data::{
     AssignedRows, Binlog, BinlogFile, BinlogKind, Channel, ChannelState, ChannelWorker, Checkpoint,

@@ -10,21 +10,19 @@ use bytes::Bytes;
 use quorate_types::{Index, LogTime, Revision};
 
 use crate::clients::Admission;
-use crate::command::Command;
-use crate::domain::root::{alias, collection, database, partition};
-use crate::domain::{alarm, data, id, index, kv, pending_member, query, session, timestamp};
+use crate::command::{Command, decide};
+use crate::domain::root::database;
 use crate::entry::{self, Entry};
 use crate::fault::Fault;
 use crate::feature::{self, FEATURE_LEVEL_MAX};
 use crate::image::Image;
 use crate::keyspace::ChangeSet;
 use crate::refusal::Refusal;
-use crate::reply::{Outcome, Reply};
+use crate::reply::Outcome;
 use crate::snapshot::{self, RestoreError, Trust};
 use crate::state::State;
 use crate::txn::Txn;
-use crate::user::KvCaller;
-use crate::{answer, digest, lease, work};
+use crate::{answer, digest};
 
 /// The state machine of one replica.
 #[derive(Debug, Clone)]
@@ -265,56 +263,6 @@ impl Machine {
             change_set: self.state.meta.commit(effects.writes),
             replayed: false,
         }
-    }
-}
-
-/// Whether whoever proposed it may, then one line for each command: who decides it.
-fn decide(txn: &mut Txn<'_>, by: Option<&KvCaller>, command: &Command) -> Outcome {
-    if !matches!(command, Command::By(..)) {
-        kv::admit(txn, by, command)?;
-        alarm::permit(txn, command)?;
-    }
-    match command {
-        Command::CreateDatabase(command) => database::create(txn, command),
-        Command::DropDatabase(command) => database::drop_database(txn, command),
-        Command::AlterDatabase(command) => database::alter(txn, command),
-        Command::CreateCollection(command) => collection::create(txn, command),
-        Command::DropCollection(command) => collection::drop_collection(txn, command),
-        Command::AlterCollection(command) => collection::alter(txn, command),
-        Command::RenameCollection(command) => collection::rename(txn, command),
-        Command::CreatePartition(command) => partition::create(txn, command),
-        Command::DropPartition(command) => partition::drop_partition(txn, command),
-        Command::CreateAlias(command) => alias::create(txn, command),
-        Command::DropAlias(command) => alias::drop_alias(txn, command),
-        Command::AlterAlias(command) => alias::alter(txn, command),
-        Command::AllocId(command) => id::allocate(txn, command),
-        Command::OpenSession(command) => session::open(txn, command),
-        Command::CloseSession(command) => session::close(txn, command),
-        Command::ExpireLeases { ids } => lease::expire(txn, ids),
-        Command::RaiseFeatureLevel { level } => feature::raise(txn, *level),
-        Command::RegisterClient { client } => {
-            let log_time = txn.log_time;
-            txn.clients().register(*client, log_time)
-        }
-        Command::EvictClients { clients } => txn.clients().evict(clients),
-        Command::Kv(command) => kv::run(txn, command),
-        Command::CompactKv { revision } => kv::compact(txn, *revision),
-        Command::GrantKvLease { lease, ttl_s } => kv::grant(txn, *lease, *ttl_s),
-        Command::RevokeKvLease { lease } => kv::revoke(txn, *lease),
-        Command::ExpireKvLeases { grants } => kv::expire(txn, grants),
-        Command::KvAuth(change) => kv::change_auth(txn, change),
-        Command::Work(command) => work::decide(txn, command).map(Reply::Work),
-        Command::Query(command) => query::decide(txn, command).map(Reply::Query),
-        Command::Data(command) => data::decide(txn, command).map(Reply::Data),
-        Command::Index(command) => index::decide(txn, command).map(Reply::Index),
-        Command::ReserveTimestamps { until_ms } => timestamp::reserve(txn, *until_ms),
-        Command::SetKvAlarm { alarm, active } => alarm::set(txn, *alarm, *active),
-        Command::AddPendingMember(new) => pending_member::add(txn, new),
-        Command::MovePendingMember { node, peer_address } => {
-            Ok(pending_member::relocate(txn, *node, peer_address))
-        }
-        Command::RemovePendingMember { node } => Ok(pending_member::remove(txn, *node)),
-        Command::By(by, command) => decide(txn, Some(by), command),
     }
 }
 

@@ -15,6 +15,8 @@ macro_rules! object_id {
             }
         }
 
+        crate::stored::stored_as_u64!($name);
+
         impl From<u64> for $name {
             fn from(value: u64) -> Self {
                 Self(value)

@@ -1,20 +1,23 @@
-//! What an accepted command answers.
+//! The results of accepted commands, and their stored form.
 
+use quorate_format::v1;
+use quorate_format::v1::answer::Outcome as StoredOutcome;
 use quorate_types::{Epoch, NodeId, Revision};
 
 use crate::domain::data::DataReply;
 use crate::domain::index::IndexReply;
-use crate::domain::kv::KvReply;
+use crate::domain::kv::{self, KvReply};
 use crate::domain::query::QueryReply;
 use crate::domain::root::Shard;
 use crate::object_id::{CollectionId, DatabaseId, LeaseId, PartitionId};
 use crate::refusal::Refusal;
+use crate::stored::stored_enum;
 use crate::work::WorkReply;
 
 /// A command's answer: every replica reaches the same one.
 pub type Outcome = Result<Reply, Refusal>;
 
-/// See the module.
+/// The result of an accepted command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names say it.
 pub enum Reply {
@@ -105,4 +108,47 @@ pub enum Reply {
         /// It was pending before the command.
         existed: bool,
     },
+}
+
+stored_enum! {
+    Reply <=> StoredOutcome {
+        DatabaseCreated { id } <=> DatabaseCreated(v1::CreatedId { id });
+        DatabaseDropped { existed } <=> DatabaseDropped(v1::Dropped { existed });
+        DatabaseAltered <=> DatabaseAltered;
+        CollectionCreated { id, shards } <=> CollectionCreated(v1::CollectionCreated { id, shards });
+        CollectionDropped { existed } <=> CollectionDropped(v1::Dropped { existed });
+        CollectionAltered <=> CollectionAltered;
+        CollectionRenamed <=> CollectionRenamed;
+        PartitionCreated { id } <=> PartitionCreated(v1::CreatedId { id });
+        PartitionDropped { existed } <=> PartitionDropped(v1::Dropped { existed });
+        AliasCreated <=> AliasCreated;
+        AliasDropped { existed } <=> AliasDropped(v1::Dropped { existed });
+        AliasAltered <=> AliasAltered;
+        IdsAllocated { first, count } <=> IdsAllocated(v1::IdsAllocated { first, count });
+        SessionOpened { session, epoch, replaced }
+            <=> SessionOpened(v1::SessionOpened { id: session, epoch, replaced });
+        SessionClosed <=> SessionClosed;
+        LeasesExpired { count } <=> LeasesExpired(v1::Counted { count });
+        ClientRegistered <=> ClientRegistered;
+        ClientsEvicted { count } <=> ClientsEvicted(v1::Counted { count });
+        FeatureLevelRaised { level } <=> FeatureLevelRaised(v1::Counted { count: level });
+        Work(reply) <=> Work(v1::WorkReply { reply });
+        Query(reply) <=> Query(v1::QueryReply { reply });
+        Data(reply) <=> Data(v1::DataReply { reply });
+        Index(reply) <=> Index(v1::IndexReply { reply });
+        TimestampsReserved { from_ms, until_ms } <=> TimestampsReserved(v1::TimestampsReserved { from_ms, until_ms });
+        KvCompacted { revision } <=> KvCompacted(v1::Counted { count: revision });
+        KvLeaseGranted { revision } <=> KvLeaseGranted(v1::Counted { count: revision });
+        KvLeaseRevoked { revision } <=> KvLeaseRevoked(v1::Counted { count: revision });
+        KvAuthChanged { revision } <=> KvAuthChanged(v1::Counted { count: revision });
+        KvAlarmSet { was_active } <=> KvAlarmSet(v1::KvAlarmSet { was_active });
+        PendingMemberChanged { node, existed } <=> PendingMemberChanged(v1::PendingMemberChanged { node, existed });
+    }
+    to_stored {
+        Self::Kv(reply) => StoredOutcome::Kv(kv::reply_to_wire(reply.clone())),
+    }
+    from_stored {
+        StoredOutcome::Kv(reply) => Self::Kv(kv::reply_from_wire(reply).ok_or("a transaction result")?),
+        StoredOutcome::Refusal(_) => return Err("a rejection"),
+    }
 }

@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use quorate_format::v1::RefusalCode as Code;
-use quorate_types::{ClientId, LogTime, Revision};
+use quorate_types::{ClientId, Epoch, LogTime, Revision};
 
 use super::*;
 use crate::domain::data::SegmentState;
 use crate::domain::index::IndexReply;
 use crate::domain::kv::{KeyRow, KvRanged, KvReply, KvResult, KvResultKind, KvTxnResult};
 use crate::domain::query::QueryReply;
+use crate::domain::root::Shard;
 use crate::keyspace::Row;
-use crate::object_id::{IndexId, LeaseId, QueryReplicaId, SegmentId, WorkerId};
+use crate::object_id::{
+    CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
+};
 use crate::refusal::{
     AliasConflict, FixedPartition, IndexConflict, IndexRule, KvAuthRule, NameKind, NameRule, ParameterRule,
     Refusal, SchemaRule, ShapeRule,

@@ -7,6 +7,7 @@ use crate::codes::codes;
 use crate::command::Command;
 use crate::refusal::{ParameterRule, Refusal};
 use crate::reply::Reply;
+use crate::stored::{Stored, stored_struct};
 use crate::table::{Rows, Table, TableTag, Value};
 use crate::txn::Txn;
 
@@ -30,31 +31,19 @@ pub struct KvAlarm {
     pub member: u64,
 }
 
-impl KvAlarm {
-    pub(crate) fn to_format(self) -> v1::KvAlarm {
-        v1::KvAlarm {
-            kind: self.kind.number(),
-            member: self.member,
-        }
-    }
-
-    pub(crate) fn from_format(alarm: v1::KvAlarm) -> Option<Self> {
-        Some(Self {
-            kind: KvAlarmKind::from_number(alarm.kind)?,
-            member: alarm.member,
-        })
-    }
+stored_struct! {
+    KvAlarm <=> v1::KvAlarm { kind, member }
 }
 
 impl Value<()> for Vec<KvAlarm> {
     fn encode(&self) -> Vec<u8> {
-        let alarms = self.iter().copied().map(KvAlarm::to_format).collect();
+        let alarms = self.to_stored();
         prost::Message::encode_to_vec(&v1::KvAlarmsRow { alarms })
     }
 
     fn decode((): (), bytes: &[u8]) -> Option<Self> {
         let row: v1::KvAlarmsRow = prost::Message::decode(bytes).ok()?;
-        row.alarms.into_iter().map(KvAlarm::from_format).collect()
+        Self::from_stored(row.alarms).ok()
     }
 }
 

@@ -9,6 +9,7 @@ use quorate_types::{Member, NodeId};
 
 use crate::refusal::{ParameterRule, Refusal};
 use crate::reply::Reply;
+use crate::stored::{Stored, stored_struct};
 use crate::table::{Rows, Table, TableTag, Value};
 use crate::txn::Txn;
 
@@ -44,22 +45,10 @@ impl NewMember {
         (self.name.is_empty() || self.name == member.name.as_str())
             && (self.peer_address.is_empty() || self.peer_address == member.peer_address)
     }
+}
 
-    pub(crate) fn into_format(self) -> v1::PendingMemberRow {
-        v1::PendingMemberRow {
-            name: self.name,
-            peer_address: self.peer_address,
-            promote: self.promote,
-        }
-    }
-
-    pub(crate) fn from_format(row: v1::PendingMemberRow) -> Self {
-        Self {
-            name: row.name,
-            peer_address: row.peer_address,
-            promote: row.promote,
-        }
-    }
+stored_struct! {
+    NewMember <=> v1::PendingMemberRow { name, peer_address, promote }
 }
 
 impl PendingMember {
@@ -72,13 +61,15 @@ impl PendingMember {
 
 impl Value<u64> for PendingMember {
     fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&self.new.clone().into_format())
+        let row: v1::PendingMemberRow = self.new.to_stored();
+        prost::Message::encode_to_vec(&row)
     }
 
     fn decode(node: u64, bytes: &[u8]) -> Option<Self> {
+        let row: v1::PendingMemberRow = prost::Message::decode(bytes).ok()?;
         Some(Self {
             node: NodeId(node),
-            new: NewMember::from_format(prost::Message::decode(bytes).ok()?),
+            new: NewMember::from_stored(row).ok()?,
         })
     }
 }

@@ -20,6 +20,7 @@ use crate::object_id::{LeaseId, WorkerId};
 use crate::page::{Page, PageRequest};
 use crate::refusal::{ParameterRule, Refusal, ShapeRule};
 use crate::reply::Reply;
+use crate::stored::{stored_row, stored_struct};
 use crate::table::{FixedKey, Rows, Table, TableTag, Under, Value};
 use crate::txn::Txn;
 use crate::{feature, lease, work};
@@ -90,28 +91,13 @@ impl Session {
     }
 }
 
-impl Value<LeaseId> for Session {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::SessionRow {
-            epoch: self.epoch.0,
-            worker: Some(self.worker.to_format()),
-            opened_at_ms: self.opened_at.0,
-            ttl_ms: self.ttl_ms,
-            worker_id: self.work_as.map_or(0, |id| id.0),
-        })
-    }
+stored_row! {
+    Session <=> v1::SessionRow { epoch, worker, ttl_ms; opened_at_ms: opened_at, worker_id: work_as }
+    key LeaseId = id => [id];
+}
 
-    fn decode(id: LeaseId, bytes: &[u8]) -> Option<Self> {
-        let row: v1::SessionRow = prost::Message::decode(bytes).ok()?;
-        Some(Self {
-            id,
-            epoch: Epoch(row.epoch),
-            worker: Worker::from_format(row.worker?)?,
-            ttl_ms: row.ttl_ms,
-            opened_at: LogTime(row.opened_at_ms),
-            work_as: (row.worker_id != 0).then_some(WorkerId(row.worker_id)),
-        })
-    }
+stored_struct! {
+    Worker <=> v1::Worker { kind, name, address, zone, resource_group, capacity }
 }
 
 impl Value<Under<WorkerKind>> for LeaseId {
@@ -126,29 +112,6 @@ impl Value<Under<WorkerKind>> for LeaseId {
 }
 
 impl Worker {
-    pub(crate) fn to_format(&self) -> v1::Worker {
-        v1::Worker {
-            kind: self.kind as i32,
-            name: self.name.clone(),
-            address: self.address.clone(),
-            zone: self.zone.clone(),
-            resource_group: self.resource_group.clone(),
-            capacity: self.capacity.clone(),
-        }
-    }
-
-    /// `None` when its kind is of a later release.
-    pub(crate) fn from_format(worker: v1::Worker) -> Option<Self> {
-        Some(Self {
-            kind: WorkerKind::from_number(u32::try_from(worker.kind).ok()?)?,
-            name: worker.name,
-            address: worker.address,
-            zone: worker.zone,
-            resource_group: worker.resource_group,
-            capacity: worker.capacity,
-        })
-    }
-
     fn check(&self) -> Result<(), Refusal> {
         if self.name.is_empty() {
             return Err(Refusal::shape("worker.name", ShapeRule::Empty));

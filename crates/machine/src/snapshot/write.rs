@@ -16,10 +16,10 @@ use super::record::{Sum, change_to_format};
 use super::{RECORD_BYTES, parts};
 use crate::clients::Clients;
 use crate::digest;
-use crate::entry::client_bytes;
 use crate::feature;
 use crate::keyspace::{ChangeSet, HistoryIter, Keyspace, KeyspaceTag, Row, Shelf};
 use crate::state::State;
+use crate::stored::Stored;
 
 /// The records of a state.
 pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<> {
@@ -217,7 +217,7 @@ impl Writer {
                 break;
             }
             batch.items.push(v1::StoredClient {
-                client: client_bytes(id),
+                client: id.to_stored(),
                 floor: client.floor,
                 last_used_ms: client.last_used.0,
             });
@@ -235,7 +235,7 @@ impl Writer {
                 break;
             }
             batch.items.push(v1::StoredAnswer {
-                client: client_bytes(id),
+                client: id.to_stored(),
                 sequence,
                 answer,
             });
@@ -273,7 +273,7 @@ impl Writer {
             if !batch.takes(32) {
                 break;
             }
-            batch.items.push(client_bytes(id));
+            batch.items.push(id.to_stored());
         }
         self.retired += batch.items.len();
         let clients = batch.finish()?;

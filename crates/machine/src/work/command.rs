@@ -1,15 +1,16 @@
-//! Commands on who holds what, and their answers, as values and as they are written down.
+//! The commands on assignments, their results, and the stored form of both.
 
 use quorate_format::v1;
-use quorate_format::v1::work_command::Command as Wire;
-use quorate_format::v1::work_reply::Reply as WireReply;
-use quorate_format::v1::work_report::Said as WireSaid;
+use quorate_format::v1::work_command::Command as StoredCommand;
+use quorate_format::v1::work_reply::Reply as StoredReply;
+use quorate_format::v1::work_report::Said as StoredSaid;
 use quorate_types::Epoch;
 
 use super::{Chore, Work, WorkKind};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
+use crate::stored::{stored_enum, stored_required, stored_struct, stored_with};
 
-/// See the module.
+/// A change to which worker has which assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorkCommand {
     /// Gives works to workers. Each move that does not fit the state any more is refused by itself.
@@ -111,171 +112,53 @@ pub enum WorkReply {
     Stepped { done: bool },
 }
 
-impl BuiltIndex {
-    pub(crate) fn to_format(&self) -> v1::BuiltIndex {
-        v1::BuiltIndex {
-            files: self.files.clone(),
-            bytes: self.bytes,
-        }
-    }
-
-    pub(crate) fn from_format(v1::BuiltIndex { files, bytes }: v1::BuiltIndex) -> Self {
-        Self { files, bytes }
+stored_enum! {
+    WorkCommand <=> StoredCommand {
+        Assign { moves } <=> Assign(v1::AssignWork { moves });
+        Move(planned) <=> Move(planned);
+        Report { session, epoch, reports } <=> Report(v1::ReportWork { session_id: session, epoch, reports });
+        Reclaim { worker } <=> Reclaim(v1::ReclaimWork { worker_id: worker });
+        Drain { worker, draining } <=> Drain(v1::DrainWorker { worker_id: worker, draining });
+        Step(chore) <=> Step(chore);
     }
 }
 
-impl Work {
-    pub(crate) fn to_format(self) -> v1::Work {
-        let (collection, scope, part) = self.parts();
-        v1::Work {
-            kind: self.kind().number(),
-            collection_id: collection.0,
-            scope,
-            part,
-        }
-    }
-
-    /// `None` when it is none, or of a later release.
-    pub(crate) fn from_format(work: v1::Work) -> Option<Self> {
-        let kind = WorkKind::from_number(work.kind)?;
-        Self::from_parts(kind, CollectionId(work.collection_id), work.scope, work.part)
+stored_enum! {
+    Said <=> StoredSaid {
+        Held { generation } <=> Held(generation);
+        Released <=> Released;
+        Failed { why } <=> Failed(why);
+        Built(built) <=> Built(built);
     }
 }
 
-impl WorkMove {
-    fn to_format(self) -> v1::WorkMove {
-        v1::WorkMove {
-            work: Some(self.work.to_format()),
-            from: self.from.map_or(0, |from| from.0),
-            to: self.to.0,
-        }
-    }
-
-    /// `None` when its work is none, or of a later release.
-    fn from_format(planned: v1::WorkMove) -> Option<Self> {
-        Some(Self {
-            work: Work::from_format(planned.work?)?,
-            from: (planned.from != 0).then_some(WorkerId(planned.from)),
-            to: WorkerId(planned.to),
-        })
+stored_enum! {
+    WorkReply <=> StoredReply {
+        Assigned { done, refused } <=> Assigned(v1::WorkCounted { done, left: refused });
+        Reported { stale } <=> Reported(v1::WorkReported { stale });
+        Reclaimed { done, more } <=> Reclaimed(v1::WorkCounted { done, left: more });
+        Drained <=> Drained;
+        Stepped { done } <=> Stepped(done);
     }
 }
 
-pub(crate) fn command_to_wire(command: WorkCommand) -> v1::WorkCommand {
-    let command = match command {
-        WorkCommand::Assign { moves } => Wire::Assign(v1::AssignWork {
-            moves: moves.into_iter().map(WorkMove::to_format).collect(),
-        }),
-        WorkCommand::Move(planned) => Wire::Move(planned.to_format()),
-        WorkCommand::Report {
-            session,
-            epoch,
-            reports,
-        } => Wire::Report(v1::ReportWork {
-            session_id: session.0,
-            epoch: epoch.0,
-            reports: reports.into_iter().map(report_to_wire).collect(),
-        }),
-        WorkCommand::Reclaim { worker } => Wire::Reclaim(v1::ReclaimWork { worker_id: worker.0 }),
-        WorkCommand::Drain { worker, draining } => Wire::Drain(v1::DrainWorker {
-            worker_id: worker.0,
-            draining,
-        }),
-        WorkCommand::Step(chore) => Wire::Step(v1::StepChore {
-            kind: chore.kind.number(),
-            collection_id: chore.collection.0,
-            part: chore.part,
-        }),
-    };
-    v1::WorkCommand {
-        command: Some(command),
-    }
+stored_struct! {
+    WorkMove <=> v1::WorkMove { work, from, to }
+    WorkReport <=> v1::WorkReport { work, said }
+    BuiltIndex <=> v1::BuiltIndex { files, bytes }
+    Chore <=> v1::StepChore { kind, part; collection_id: collection }
 }
 
-/// `None` when it is of a later release.
-pub(crate) fn command_from_wire(command: v1::WorkCommand) -> Option<WorkCommand> {
-    Some(match command.command? {
-        Wire::Assign(v1::AssignWork { moves }) => WorkCommand::Assign {
-            moves: moves
-                .into_iter()
-                .map(WorkMove::from_format)
-                .collect::<Option<_>>()?,
+stored_with! {
+    Work => v1::Work, "a kind of assignment",
+        |work| {
+            let (collection, scope, part) = work.parts();
+            v1::Work { kind: work.kind().number(), collection_id: collection.0, scope, part }
         },
-        Wire::Move(planned) => WorkCommand::Move(WorkMove::from_format(planned)?),
-        Wire::Report(report) => WorkCommand::Report {
-            session: LeaseId(report.session_id),
-            epoch: Epoch(report.epoch),
-            reports: report
-                .reports
-                .into_iter()
-                .map(report_from_wire)
-                .collect::<Option<_>>()?,
-        },
-        Wire::Reclaim(v1::ReclaimWork { worker_id }) => WorkCommand::Reclaim {
-            worker: WorkerId(worker_id),
-        },
-        Wire::Drain(v1::DrainWorker { worker_id, draining }) => WorkCommand::Drain {
-            worker: WorkerId(worker_id),
-            draining,
-        },
-        Wire::Step(step) => WorkCommand::Step(Chore {
-            kind: super::ChoreKind::from_number(step.kind)?,
-            collection: CollectionId(step.collection_id),
-            part: step.part,
-        }),
-    })
+        |work| {
+            let kind = WorkKind::from_number(work.kind)?;
+            Work::from_parts(kind, CollectionId(work.collection_id), work.scope, work.part)
+        };
 }
 
-fn report_to_wire(report: WorkReport) -> v1::WorkReport {
-    let said = match report.said {
-        Said::Held { generation } => WireSaid::Held(generation),
-        Said::Released => WireSaid::Released(true),
-        Said::Failed { why } => WireSaid::Failed(why),
-        Said::Built(built) => WireSaid::Built(built.to_format()),
-    };
-    v1::WorkReport {
-        work: Some(report.work.to_format()),
-        said: Some(said),
-    }
-}
-
-fn report_from_wire(report: v1::WorkReport) -> Option<WorkReport> {
-    let said = match report.said? {
-        WireSaid::Held(generation) => Said::Held { generation },
-        WireSaid::Released(_) => Said::Released,
-        WireSaid::Failed(why) => Said::Failed { why },
-        WireSaid::Built(built) => Said::Built(BuiltIndex::from_format(built)),
-    };
-    Some(WorkReport {
-        work: Work::from_format(report.work?)?,
-        said,
-    })
-}
-
-pub(crate) fn reply_to_wire(reply: WorkReply) -> v1::WorkReply {
-    let reply = match reply {
-        WorkReply::Assigned { done, refused } => WireReply::Assigned(v1::WorkCounted { done, left: refused }),
-        WorkReply::Reported { stale } => WireReply::Reported(v1::WorkReported { stale }),
-        WorkReply::Reclaimed { done, more } => WireReply::Reclaimed(v1::WorkCounted {
-            done,
-            left: more.into(),
-        }),
-        WorkReply::Drained => WireReply::Drained(true),
-        WorkReply::Stepped { done } => WireReply::Stepped(done),
-    };
-    v1::WorkReply { reply: Some(reply) }
-}
-
-/// `None` when it is of a later release.
-pub(crate) fn reply_from_wire(reply: v1::WorkReply) -> Option<WorkReply> {
-    Some(match reply.reply? {
-        WireReply::Assigned(v1::WorkCounted { done, left }) => WorkReply::Assigned { done, refused: left },
-        WireReply::Reported(v1::WorkReported { stale }) => WorkReply::Reported { stale },
-        WireReply::Reclaimed(v1::WorkCounted { done, left }) => WorkReply::Reclaimed {
-            done,
-            more: left != 0,
-        },
-        WireReply::Drained(_) => WorkReply::Drained,
-        WireReply::Stepped(done) => WorkReply::Stepped { done },
-    })
-}
+stored_required!(Work <=> v1::Work);

@@ -40,7 +40,6 @@ pub(crate) use audit::WorkAudit;
 pub(crate) use board::{change, retire, want};
 pub use chore::{Chore, ChoreKind};
 pub use command::{BuiltIndex, Said, WorkCommand, WorkMove, WorkReply, WorkReport};
-pub(crate) use command::{command_from_wire, command_to_wire, reply_from_wire, reply_to_wire};
 pub use holding::Holding;
 pub use leadership::ShardLeadership;
 pub use news::WorkNews;

@@ -1,10 +1,11 @@
 //! The tables of works, and their rows.
 
 use quorate_format::v1;
-use quorate_types::{Epoch, LogTime};
+use quorate_types::Epoch;
 
 use super::{Holding, Work, WorkKind};
 use crate::object_id::WorkerId;
+use crate::stored::stored_row;
 use crate::table::{Table, TableTag, Value};
 
 /// Who holds what.
@@ -47,69 +48,15 @@ pub(super) fn free_key(work: Work, holding: &Holding) -> (WorkKind, (Turn, Work)
     )
 }
 
-fn some(id: u64) -> Option<WorkerId> {
-    (id != 0).then_some(WorkerId(id))
-}
-
-fn number(id: Option<WorkerId>) -> u64 {
-    id.map_or(0, |id| id.0)
-}
-
-impl Value<Work> for Holding {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::WorkRow {
-            holder: number(self.holder),
-            next: number(self.next),
-            former: number(self.former),
-            retired: self.retired,
-            generation: self.generation,
-            weight: self.weight,
-            priority: self.priority,
-            free_at_ms: self.free_at.0,
-            failures: self.failures,
-            failure: self.failure.clone(),
-            stays_until_ms: self.stays_until.0,
-        })
+stored_row! {
+    Holding <=> v1::WorkRow {
+        holder, next, former, retired, generation, weight, priority, failures, failure;
+        free_at_ms: free_at, stays_until_ms: stays_until
     }
+    key Work = _ => [];
 
-    fn decode(_: Work, bytes: &[u8]) -> Option<Self> {
-        let row: v1::WorkRow = prost::Message::decode(bytes).ok()?;
-        Some(Self {
-            holder: some(row.holder),
-            next: some(row.next),
-            former: some(row.former),
-            retired: row.retired,
-            generation: row.generation,
-            weight: row.weight,
-            priority: row.priority,
-            free_at: LogTime(row.free_at_ms),
-            failures: row.failures,
-            failure: row.failure,
-            stays_until: LogTime(row.stays_until_ms),
-        })
-    }
-}
-
-impl Value<(WorkerId, Work)> for Assignment {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::AssignmentRow {
-            release: self.release,
-            generation: self.generation,
-            held_epoch: self.held_epoch.0,
-            held_generation: self.held_generation,
-        })
-    }
-
-    fn decode((_, work): (WorkerId, Work), bytes: &[u8]) -> Option<Self> {
-        let row: v1::AssignmentRow = prost::Message::decode(bytes).ok()?;
-        Some(Self {
-            work,
-            release: row.release,
-            generation: row.generation,
-            held_epoch: Epoch(row.held_epoch),
-            held_generation: row.held_generation,
-        })
-    }
+    Assignment <=> v1::AssignmentRow { release, generation, held_epoch, held_generation }
+    key (WorkerId, Work) = (_, work) => [work];
 }
 
 /// A row that says all by being there.

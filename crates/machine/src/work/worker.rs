@@ -10,7 +10,8 @@ use crate::domain::session::{self, Session, WorkerKind};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::page::{Page, PageRequest};
 use crate::refusal::Refusal;
-use crate::table::{Rows, Table, TableTag, Value};
+use crate::stored::{stored_row, stored_struct};
+use crate::table::{Rows, Table, TableTag};
 use crate::txn::Txn;
 
 const WORKERS: Table<WorkerId, WorkerState> = Table::new(TableTag::Worker);
@@ -83,38 +84,13 @@ impl WorkerState {
     }
 }
 
-impl Value<WorkerId> for WorkerState {
-    fn encode(&self) -> Vec<u8> {
-        let load = |load: &WorkLoad| v1::WorkLoad {
-            kind: load.kind.number(),
-            count: load.count,
-            weight: load.weight,
-        };
-        prost::Message::encode_to_vec(&v1::WorkerRow {
-            session_id: self.session.map_or(0, |session| session.0),
-            kind: self.kind as i32,
-            draining: self.draining,
-            loads: self.loads.iter().map(load).collect(),
-        })
-    }
+stored_row! {
+    WorkerState <=> v1::WorkerRow { kind, draining, loads; session_id: session }
+    key WorkerId = id => [id];
+}
 
-    fn decode(id: WorkerId, bytes: &[u8]) -> Option<Self> {
-        let row: v1::WorkerRow = prost::Message::decode(bytes).ok()?;
-        let load = |load: v1::WorkLoad| {
-            Some(WorkLoad {
-                kind: WorkKind::from_number(load.kind)?,
-                count: load.count,
-                weight: load.weight,
-            })
-        };
-        Some(Self {
-            id,
-            session: (row.session_id != 0).then_some(LeaseId(row.session_id)),
-            kind: WorkerKind::from_number(u32::try_from(row.kind).ok()?)?,
-            draining: row.draining,
-            loads: row.loads.into_iter().map(load).collect::<Option<_>>()?,
-        })
-    }
+stored_struct! {
+    WorkLoad <=> v1::WorkLoad { kind, count, weight }
 }
 
 fn put(txn: &mut Txn<'_>, worker: &WorkerState) {

@@ -10,6 +10,7 @@ use quorate_types::limits::{BINLOG_FIELDS_MAX, BINLOGS_PER_SAVE_MAX};
 
 use crate::codes::codes;
 use crate::refusal::{ParameterRule, Refusal, ShapeRule};
+use crate::stored::stored_with;
 
 codes! {
     /// What is in the files of a binlog.
@@ -50,7 +51,7 @@ impl Binlog {
         files.fold(0, |sum, file| sum.saturating_add(file.bytes))
     }
 
-    pub(super) fn to_format(&self) -> v1::Binlog {
+    fn to_format(&self) -> v1::Binlog {
         v1::Binlog {
             id: self.id,
             kind: self.kind.number(),
@@ -61,7 +62,7 @@ impl Binlog {
     }
 
     /// `None` when it is none, or of a later release.
-    pub(super) fn from_format(log: v1::Binlog) -> Option<Self> {
+    fn from_format(log: v1::Binlog) -> Option<Self> {
         if log.fields.len() != log.bytes.len() {
             return None;
         }
@@ -73,6 +74,10 @@ impl Binlog {
             files: files.map(|(field, bytes)| BinlogFile { field, bytes }).collect(),
         })
     }
+}
+
+stored_with! {
+    Binlog => v1::Binlog, "a binlog", Binlog::to_format, Binlog::from_format;
 }
 
 /// Checks what can be checked without the state.

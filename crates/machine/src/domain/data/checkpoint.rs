@@ -13,7 +13,8 @@ use super::command::{DataReply, MovedCheckpoint};
 use super::save::{consumes, speaker};
 use crate::object_id::{CollectionId, LeaseId};
 use crate::refusal::{ParameterRule, Refusal};
-use crate::table::{Rows, Table, TableTag, Value};
+use crate::stored::stored_row;
+use crate::table::{Rows, Table, TableTag};
 use crate::txn::Txn;
 
 pub(super) const CHECKPOINTS: Table<(CollectionId, u32), Checkpoint> = Table::new(TableTag::Checkpoint);
@@ -29,23 +30,9 @@ pub struct Checkpoint {
     pub moved_at: LogTime,
 }
 
-impl Value<(CollectionId, u32)> for Checkpoint {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::CheckpointRow {
-            timestamp: self.timestamp,
-            message_id: self.message_id.clone(),
-            moved_at_ms: self.moved_at.0,
-        })
-    }
-
-    fn decode(_: (CollectionId, u32), bytes: &[u8]) -> Option<Self> {
-        let row: v1::CheckpointRow = prost::Message::decode(bytes).ok()?;
-        Some(Self {
-            timestamp: row.timestamp,
-            message_id: row.message_id,
-            moved_at: LogTime(row.moved_at_ms),
-        })
-    }
+stored_row! {
+    Checkpoint <=> v1::CheckpointRow { timestamp, message_id; moved_at_ms: moved_at }
+    key (CollectionId, u32) = _ => [];
 }
 
 /// Moves checkpoints of the channels that a worker consumes.

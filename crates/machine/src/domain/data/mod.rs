@@ -43,7 +43,6 @@ pub use command::{
 };
 pub use read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
 pub use segment::{Segment, SegmentState};
-pub(crate) use wire::{command_from_wire, command_to_wire, reply_from_wire, reply_to_wire};
 
 /// What a channel takes of a data node: each the same.
 const CHANNEL_WEIGHT: u64 = 1;

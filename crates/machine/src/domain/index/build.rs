@@ -4,7 +4,7 @@
 //! results with it. Left out on purpose: who builds. Tasks are works like all others.
 
 use quorate_format::v1;
-use quorate_format::v1::index_result::Outcome as WireOutcome;
+use quorate_format::v1::index_result::Outcome as StoredOutcome;
 use quorate_types::limits::{INDEX_FILE_BYTES_MAX, INDEX_FILES_MAX, INDEX_ROWS_MIN};
 
 use super::definition::{self, FieldIndex};
@@ -12,7 +12,8 @@ use crate::domain::data::{Segment, SegmentState, segment};
 use crate::domain::follow::SegmentNews;
 use crate::domain::query::index_changed;
 use crate::object_id::{CollectionId, IndexId, SegmentId};
-use crate::table::{Rows, Table, TableTag, Value};
+use crate::stored::{stored_enum, stored_row, stored_struct};
+use crate::table::{Rows, Table, TableTag};
 use crate::txn::Txn;
 use crate::work::{self, BuiltIndex, Chore, ChoreKind, Work, WorkKind, chore};
 
@@ -57,36 +58,19 @@ pub enum IndexOutcome {
     },
 }
 
-impl Value<(CollectionId, SegmentId)> for Results {
-    fn encode(&self) -> Vec<u8> {
-        let result = |result: &IndexResult| v1::IndexResult {
-            index_id: result.index.0,
-            version: result.version,
-            outcome: Some(match &result.outcome {
-                IndexOutcome::Built(built) => WireOutcome::Built(built.to_format()),
-                IndexOutcome::GivenUp { why } => WireOutcome::GivenUp(why.clone()),
-            }),
-        };
-        prost::Message::encode_to_vec(&v1::SegmentIndexRow {
-            results: self.results.iter().map(result).collect(),
-        })
-    }
+stored_row! {
+    Results <=> v1::SegmentIndexRow { results }
+    key (CollectionId, SegmentId) = (_, segment) => [segment];
+}
 
-    fn decode((_, segment): (CollectionId, SegmentId), bytes: &[u8]) -> Option<Self> {
-        let row: v1::SegmentIndexRow = prost::Message::decode(bytes).ok()?;
-        let result = |result: v1::IndexResult| {
-            Some(IndexResult {
-                index: IndexId(result.index_id),
-                version: result.version,
-                outcome: match result.outcome? {
-                    WireOutcome::Built(built) => IndexOutcome::Built(BuiltIndex::from_format(built)),
-                    WireOutcome::GivenUp(why) => IndexOutcome::GivenUp { why },
-                },
-            })
-        };
-        let results: Option<_> = row.results.into_iter().map(result).collect();
-        let results = results?;
-        Some(Self { segment, results })
+stored_struct! {
+    IndexResult <=> v1::IndexResult { version, outcome; index_id: index }
+}
+
+stored_enum! {
+    IndexOutcome <=> StoredOutcome {
+        Built(built) <=> Built(built);
+        GivenUp { why } <=> GivenUp(why);
     }
 }
 

@@ -1,15 +1,18 @@
-//! Commands on indexes, and their answers, as values and as they are written down.
+//! The commands on indexes, their results, and the stored form of both.
 
 use quorate_format::v1;
-use quorate_format::v1::index_command::Command as Wire;
-use quorate_format::v1::index_reply::Reply as WireReply;
+use quorate_format::v1::index_command::Command as StoredCommand;
+use quorate_format::v1::index_reply::Reply as StoredReply;
 
 use super::{IndexType, MetricType};
 use crate::domain::root::Properties;
 use crate::object_id::IndexId;
+use crate::stored::{stored_as_is, stored_enum, stored_struct};
 
-/// See the module.
-#[derive(Debug, Clone, PartialEq, Eq)]
+pub use quorate_format::v1::{AlterIndex, DropIndex};
+
+/// A change to the indexes of a collection.
+#[derive(Debug, Clone, PartialEq)]
 pub enum IndexCommand {
     /// Creates an index, and has it built for all segments.
     Create(CreateIndex),
@@ -35,28 +38,6 @@ pub struct CreateIndex {
     pub params: Properties,
 }
 
-/// See [`IndexCommand::Alter`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct AlterIndex {
-    pub database: String,
-    /// Or an alias.
-    pub collection: String,
-    pub name: String,
-    pub set: Properties,
-    pub remove: Vec<String>,
-}
-
-/// See [`IndexCommand::Drop`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
-pub struct DropIndex {
-    pub database: String,
-    /// Or an alias.
-    pub collection: String,
-    pub name: String,
-}
-
 /// What an [`IndexCommand`] came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // The names say it.
@@ -71,85 +52,24 @@ pub enum IndexReply {
     },
 }
 
-pub(crate) fn command_to_wire(command: IndexCommand) -> v1::IndexCommand {
-    let command = match command {
-        IndexCommand::Create(create) => Wire::Create(v1::CreateIndex {
-            database: create.database,
-            collection: create.collection,
-            field: create.field,
-            name: create.name,
-            index_type: create.index_type.number(),
-            metric_type: create.metric_type.map_or(0, MetricType::number),
-            params: create.params,
-        }),
-        IndexCommand::Alter(alter) => Wire::Alter(v1::AlterIndex {
-            database: alter.database,
-            collection: alter.collection,
-            name: alter.name,
-            set: alter.set,
-            remove: alter.remove,
-        }),
-        IndexCommand::Drop(drop) => Wire::Drop(v1::DropIndex {
-            database: drop.database,
-            collection: drop.collection,
-            name: drop.name,
-        }),
-    };
-    v1::IndexCommand {
-        command: Some(command),
+stored_enum! {
+    IndexCommand <=> StoredCommand {
+        Create(create) <=> Create(create);
+        Alter(alter) <=> Alter(alter);
+        Drop(drop) <=> Drop(drop);
     }
 }
 
-/// `None` when it is of a later release.
-pub(crate) fn command_from_wire(command: v1::IndexCommand) -> Option<IndexCommand> {
-    Some(match command.command? {
-        Wire::Create(create) => IndexCommand::Create(CreateIndex {
-            database: create.database,
-            collection: create.collection,
-            field: create.field,
-            name: create.name,
-            index_type: IndexType::from_number(create.index_type)?,
-            metric_type: metric_from_wire(create.metric_type)?,
-            params: create.params,
-        }),
-        Wire::Alter(alter) => IndexCommand::Alter(AlterIndex {
-            database: alter.database,
-            collection: alter.collection,
-            name: alter.name,
-            set: alter.set,
-            remove: alter.remove,
-        }),
-        Wire::Drop(drop) => IndexCommand::Drop(DropIndex {
-            database: drop.database,
-            collection: drop.collection,
-            name: drop.name,
-        }),
-    })
+stored_as_is!(AlterIndex, DropIndex);
+
+stored_struct! {
+    CreateIndex <=> v1::CreateIndex { database, collection, field, name, index_type, metric_type, params }
 }
 
-/// A metric or none; `None` when it is of a later release.
-#[expect(clippy::option_option, reason = "no metric is a metric that can be read")]
-pub(super) fn metric_from_wire(number: u32) -> Option<Option<MetricType>> {
-    match number {
-        0 => Some(None),
-        number => MetricType::from_number(number).map(Some),
+stored_enum! {
+    IndexReply <=> StoredReply {
+        Created { id } <=> Created(id);
+        Altered <=> Altered;
+        Dropped { existed } <=> Dropped(existed);
     }
-}
-
-pub(crate) fn reply_to_wire(reply: IndexReply) -> v1::IndexReply {
-    let reply = match reply {
-        IndexReply::Created { id } => WireReply::Created(id.0),
-        IndexReply::Altered => WireReply::Altered(true),
-        IndexReply::Dropped { existed } => WireReply::Dropped(existed),
-    };
-    v1::IndexReply { reply: Some(reply) }
-}
-
-/// `None` when it is of a later release.
-pub(crate) fn reply_from_wire(reply: v1::IndexReply) -> Option<IndexReply> {
-    Some(match reply.reply? {
-        WireReply::Created(id) => IndexReply::Created { id: IndexId(id) },
-        WireReply::Altered(_) => IndexReply::Altered,
-        WireReply::Dropped(existed) => IndexReply::Dropped { existed },
-    })
 }

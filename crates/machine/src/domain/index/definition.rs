@@ -8,13 +8,13 @@ use quorate_format::v1;
 use quorate_types::LogTime;
 
 use super::build::{self, begin};
-use super::command::metric_from_wire;
 use super::{AlterIndex, CreateIndex, DropIndex, IndexReply, IndexType, MetricType, rules};
 use crate::domain::root::{Collection, Properties, collection, name, properties};
 use crate::object_id::{CollectionId, IndexId};
 use crate::page::{Page, PageRequest};
 use crate::refusal::{IndexConflict, IndexRule, NameKind, Refusal, shown};
-use crate::table::{Rows, Table, TableTag, Value};
+use crate::stored::stored_row;
+use crate::table::{Rows, Table, TableTag};
 use crate::txn::Txn;
 use crate::work::ChoreKind;
 
@@ -45,35 +45,11 @@ pub struct FieldIndex {
     pub created_at: LogTime,
 }
 
-impl Value<(CollectionId, IndexId)> for FieldIndex {
-    fn encode(&self) -> Vec<u8> {
-        prost::Message::encode_to_vec(&v1::IndexRow {
-            name: self.name.clone(),
-            field_id: self.field_id,
-            field: self.field.clone(),
-            index_type: self.index_type.number(),
-            metric_type: self.metric_type.map_or(0, MetricType::number),
-            params: self.params.clone(),
-            version: self.version,
-            created_at_ms: self.created_at.0,
-        })
+stored_row! {
+    FieldIndex <=> v1::IndexRow {
+        name, field_id, field, index_type, metric_type, params, version; created_at_ms: created_at
     }
-
-    fn decode((collection, id): (CollectionId, IndexId), bytes: &[u8]) -> Option<Self> {
-        let row: v1::IndexRow = prost::Message::decode(bytes).ok()?;
-        Some(Self {
-            collection,
-            id,
-            name: row.name,
-            field_id: row.field_id,
-            field: row.field,
-            index_type: IndexType::from_number(row.index_type)?,
-            metric_type: metric_from_wire(row.metric_type)?,
-            params: row.params,
-            version: row.version,
-            created_at: LogTime(row.created_at_ms),
-        })
-    }
+    key (CollectionId, IndexId) = (collection, id) => [collection, id];
 }
 
 impl FieldIndex {

@@ -23,7 +23,6 @@ pub(crate) use audit::{check as audit, meet};
 pub use build::{IndexOutcome, IndexResult};
 pub(crate) use build::{build_next, built, can_be_kept, follow, forget_next, give_up};
 pub use command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
-pub(crate) use command::{command_from_wire, command_to_wire, reply_from_wire, reply_to_wire};
 pub use definition::FieldIndex;
 pub(crate) use definition::{collection_dropped, describe, get, list};
 pub use progress::{IndexProgress, IndexState, SegmentIndex};

@@ -35,7 +35,6 @@ pub(crate) use audit::QueryAudit;
 pub use command::{
     LoadCollection, QueryCommand, QueryReply, ReleaseCollection, TransferNode, TransferReplicas,
 };
-pub(crate) use command::{command_from_wire, command_to_wire, reply_from_wire, reply_to_wire};
 pub use group::{Balance, DEFAULT_RESOURCE_GROUP, ResourceGroup};
 pub(crate) use group::{balance, create_default, describe, group_of, groups, nodes_of};
 pub use load::{Load, QueryReplica};

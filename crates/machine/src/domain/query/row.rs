@@ -7,6 +7,7 @@ use quorate_types::LogTime;
 use super::{Arrival, Balance, Load, LoadedPartitions, QueryReplica, ResourceGroup};
 use crate::domain::session::WorkerKind;
 use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId};
+use crate::stored::stored_row;
 use crate::table::{Under, Value};
 
 impl Value<CollectionId> for Load {
@@ -48,41 +49,15 @@ impl Value<CollectionId> for Load {
     }
 }
 
-impl Value<(CollectionId, (QueryReplicaId, SegmentId))> for Arrival {
-    fn encode(&self) -> Vec<u8> {
-        v1::ArrivalRow {
-            together: self.together.iter().map(|id| id.0).collect(),
-            replaced: self.replaced.iter().map(|id| id.0).collect(),
-        }
-        .encode_to_vec()
-    }
+stored_row! {
+    Arrival <=> v1::ArrivalRow { together, replaced }
+    key (CollectionId, (QueryReplicaId, SegmentId)) = _ => [];
 
-    fn decode(_: (CollectionId, (QueryReplicaId, SegmentId)), bytes: &[u8]) -> Option<Self> {
-        let row = v1::ArrivalRow::decode(bytes).ok()?;
-        Some(Self {
-            together: row.together.into_iter().map(SegmentId).collect(),
-            replaced: row.replaced.into_iter().map(SegmentId).collect(),
-        })
-    }
-}
+    ResourceGroup <=> v1::ResourceGroupRow { replicas; created_at_ms: created_at }
+    key String = name => [name];
 
-impl Value<String> for ResourceGroup {
-    fn encode(&self) -> Vec<u8> {
-        v1::ResourceGroupRow {
-            created_at_ms: self.created_at.0,
-            replicas: self.replicas,
-        }
-        .encode_to_vec()
-    }
-
-    fn decode(name: String, bytes: &[u8]) -> Option<Self> {
-        let row = v1::ResourceGroupRow::decode(bytes).ok()?;
-        Some(Self {
-            name,
-            replicas: row.replicas,
-            created_at: LogTime(row.created_at_ms),
-        })
-    }
+    Balance <=> v1::BalanceRow { paused; since_ms: since }
+    key () = () => [];
 }
 
 /// The name of the group that a node was put into.
@@ -96,23 +71,5 @@ impl Value<Under<WorkerKind>> for String {
 
     fn decode(_: Under<WorkerKind>, bytes: &[u8]) -> Option<Self> {
         Some(v1::NodeGroupRow::decode(bytes).ok()?.resource_group)
-    }
-}
-
-impl Value<()> for Balance {
-    fn encode(&self) -> Vec<u8> {
-        v1::BalanceRow {
-            paused: self.paused,
-            since_ms: self.since.0,
-        }
-        .encode_to_vec()
-    }
-
-    fn decode((): (), bytes: &[u8]) -> Option<Self> {
-        let row = v1::BalanceRow::decode(bytes).ok()?;
-        Some(Self {
-            paused: row.paused,
-            since: LogTime(row.since_ms),
-        })
     }
 }

@@ -1,19 +1,17 @@
-//! The catalog's types to and from their durable form. Commands, rows and answers share the parts.
-//!
-//! Promises: equal values have equal bytes; a value with a number that this release does not know is `None`, never a
-//! guess.
+//! The stored form of the catalog's rows and of their parts.
 
 use prost::Message;
 use quorate_format::v1;
-use quorate_types::LogTime;
+use quorate_format::v1::default_value::Kind;
 
 use super::channel::{ChannelUse, Shard};
-use super::collection::{Collection, ConsistencyLevel};
+use super::collection::Collection;
 use super::database::Database;
 use super::partition::Partition;
-use super::schema::{DataType, DefaultValue, Field, Schema};
+use super::schema::{DefaultValue, Field, Schema};
 use super::{Alias, DEFAULT_DATABASE};
 use crate::object_id::{CollectionId, DatabaseId, PartitionId};
+use crate::stored::{Stored, stored_enum, stored_row, stored_struct, stored_with};
 use crate::table::{Under, Value};
 
 /// The name that an empty one stands for.
@@ -25,100 +23,21 @@ pub(super) fn or_default(database: &str) -> &str {
     }
 }
 
-impl Value<DatabaseId> for Database {
-    fn encode(&self) -> Vec<u8> {
-        v1::DatabaseRow {
-            name: self.name.clone(),
-            properties: self.properties.clone(),
-            created_at_ms: self.created_at.0,
-        }
-        .encode_to_vec()
-    }
+stored_row! {
+    Database <=> v1::DatabaseRow { name, properties; created_at_ms: created_at }
+    key DatabaseId = id => [id];
 
-    fn decode(id: DatabaseId, bytes: &[u8]) -> Option<Self> {
-        let row = v1::DatabaseRow::decode(bytes).ok()?;
-        Some(Self {
-            id,
-            name: row.name,
-            properties: row.properties,
-            created_at: LogTime(row.created_at_ms),
-        })
+    Collection <=> v1::CollectionRow {
+        database_id, name, description, schema, shards, consistency_level, properties, partitions, aliases;
+        created_at_ms: created_at
     }
-}
+    key CollectionId = id => [id];
 
-impl Value<CollectionId> for Collection {
-    fn encode(&self) -> Vec<u8> {
-        v1::CollectionRow {
-            database_id: self.database_id.0,
-            name: self.name.clone(),
-            description: self.description.clone(),
-            schema: Some(self.schema.to_format()),
-            shards: self.shards.iter().map(Shard::to_format).collect(),
-            consistency_level: self.consistency_level as i32,
-            properties: self.properties.clone(),
-            created_at_ms: self.created_at.0,
-            partitions: self.partitions,
-            aliases: self.aliases.clone(),
-        }
-        .encode_to_vec()
-    }
+    Partition <=> v1::PartitionRow { name; created_at_ms: created_at }
+    key (CollectionId, PartitionId) = (collection_id, id) => [collection_id, id];
 
-    fn decode(id: CollectionId, bytes: &[u8]) -> Option<Self> {
-        let row = v1::CollectionRow::decode(bytes).ok()?;
-        Some(Self {
-            id,
-            database_id: DatabaseId(row.database_id),
-            name: row.name,
-            description: row.description,
-            schema: Schema::from_format(row.schema?)?,
-            shards: row.shards.into_iter().map(Shard::from_format).collect(),
-            consistency_level: ConsistencyLevel::from_format(row.consistency_level)?,
-            properties: row.properties,
-            created_at: LogTime(row.created_at_ms),
-            partitions: row.partitions,
-            aliases: row.aliases,
-        })
-    }
-}
-
-impl Value<(CollectionId, PartitionId)> for Partition {
-    fn encode(&self) -> Vec<u8> {
-        v1::PartitionRow {
-            name: self.name.clone(),
-            created_at_ms: self.created_at.0,
-        }
-        .encode_to_vec()
-    }
-
-    fn decode((collection_id, id): (CollectionId, PartitionId), bytes: &[u8]) -> Option<Self> {
-        let row = v1::PartitionRow::decode(bytes).ok()?;
-        Some(Self {
-            id,
-            collection_id,
-            name: row.name,
-            created_at: LogTime(row.created_at_ms),
-        })
-    }
-}
-
-impl Value<Under<DatabaseId>> for Alias {
-    fn encode(&self) -> Vec<u8> {
-        v1::AliasRow {
-            collection_id: self.collection_id.0,
-            collection_name: self.collection_name.clone(),
-        }
-        .encode_to_vec()
-    }
-
-    fn decode(Under(database_id, name): Under<DatabaseId>, bytes: &[u8]) -> Option<Self> {
-        let row = v1::AliasRow::decode(bytes).ok()?;
-        Some(Self {
-            name,
-            database_id,
-            collection_id: CollectionId(row.collection_id),
-            collection_name: row.collection_name,
-        })
-    }
+    Alias <=> v1::AliasRow { collection_id, collection_name }
+    key Under<DatabaseId> = Under(database_id, name) => [database_id, name];
 }
 
 impl Value<()> for ChannelUse {
@@ -161,120 +80,27 @@ id_row!(String => DatabaseId);
 id_row!(Under<DatabaseId> => CollectionId);
 id_row!(Under<CollectionId> => PartitionId);
 
-impl Shard {
-    pub(crate) fn to_format(&self) -> v1::Shard {
-        v1::Shard {
-            virtual_channel: self.virtual_channel.clone(),
-            physical_channel: self.physical_channel.clone(),
-        }
-    }
-
-    pub(crate) fn from_format(shard: v1::Shard) -> Self {
-        Self {
-            virtual_channel: shard.virtual_channel,
-            physical_channel: shard.physical_channel,
-        }
+stored_struct! {
+    Shard <=> v1::Shard { virtual_channel, physical_channel }
+    Schema <=> v1::Schema { fields, dynamic_fields }
+    Field <=> v1::Field {
+        id, name, description, data_type, element_type, primary_key, auto_id, partition_key, nullable,
+        default_value, dimension, max_length, max_capacity, properties
     }
 }
 
-impl ConsistencyLevel {
-    pub(crate) fn from_format(number: i32) -> Option<Self> {
-        Self::from_number(u32::try_from(number).ok()?)
+stored_enum! {
+    DefaultValue <=> Kind {
+        Bool(value) <=> BoolValue(value);
+        Int(value) <=> IntValue(value);
+        Float(value) <=> FloatValue(value);
+        Double(value) <=> DoubleValue(value);
+        String(value) <=> StringValue(value);
     }
 }
 
-impl DataType {
-    fn from_format(number: i32) -> Option<Self> {
-        Self::from_number(u32::try_from(number).ok()?)
-    }
-}
-
-impl Schema {
-    pub(crate) fn to_format(&self) -> v1::Schema {
-        v1::Schema {
-            fields: self.fields.iter().map(Field::to_format).collect(),
-            dynamic_fields: self.dynamic_fields,
-        }
-    }
-
-    pub(crate) fn from_format(schema: v1::Schema) -> Option<Self> {
-        let fields: Option<_> = schema.fields.into_iter().map(Field::from_format).collect();
-        Some(Self {
-            fields: fields?,
-            dynamic_fields: schema.dynamic_fields,
-        })
-    }
-}
-
-impl Field {
-    fn to_format(&self) -> v1::Field {
-        v1::Field {
-            id: self.id,
-            name: self.name.clone(),
-            description: self.description.clone(),
-            data_type: self.data_type as i32,
-            element_type: self.element_type.map_or(0, |element| element as i32),
-            primary_key: self.primary_key,
-            auto_id: self.auto_id,
-            partition_key: self.partition_key,
-            nullable: self.nullable,
-            default_value: self.default_value.as_ref().map(DefaultValue::to_format),
-            dimension: self.dimension,
-            max_length: self.max_length,
-            max_capacity: self.max_capacity,
-            properties: self.properties.clone(),
-        }
-    }
-
-    fn from_format(field: v1::Field) -> Option<Self> {
-        let element_type = match field.element_type {
-            0 => None,
-            number => Some(DataType::from_format(number)?),
-        };
-        let default_value = match field.default_value {
-            None => None,
-            Some(value) => Some(DefaultValue::from_format(value)?),
-        };
-        Some(Self {
-            id: field.id,
-            name: field.name,
-            description: field.description,
-            data_type: DataType::from_format(field.data_type)?,
-            element_type,
-            primary_key: field.primary_key,
-            auto_id: field.auto_id,
-            partition_key: field.partition_key,
-            nullable: field.nullable,
-            default_value,
-            dimension: field.dimension,
-            max_length: field.max_length,
-            max_capacity: field.max_capacity,
-            properties: field.properties,
-        })
-    }
-}
-
-impl DefaultValue {
-    fn to_format(&self) -> v1::DefaultValue {
-        use v1::default_value::Kind;
-        let kind = match self {
-            Self::Bool(value) => Kind::BoolValue(*value),
-            Self::Int(value) => Kind::IntValue(*value),
-            Self::Float(value) => Kind::FloatValue(*value),
-            Self::Double(value) => Kind::DoubleValue(*value),
-            Self::String(value) => Kind::StringValue(value.clone()),
-        };
-        v1::DefaultValue { kind: Some(kind) }
-    }
-
-    fn from_format(value: v1::DefaultValue) -> Option<Self> {
-        use v1::default_value::Kind;
-        Some(match value.kind? {
-            Kind::BoolValue(value) => Self::Bool(value),
-            Kind::IntValue(value) => Self::Int(value),
-            Kind::FloatValue(value) => Self::Float(value),
-            Kind::DoubleValue(value) => Self::Double(value),
-            Kind::StringValue(value) => Self::String(value),
-        })
-    }
+stored_with! {
+    DefaultValue => v1::DefaultValue, "a kind of default value",
+        |value| v1::DefaultValue { kind: Stored::to_stored(value) },
+        |stored| Stored::from_stored(stored.kind).ok();
 }

@@ -1,0 +1,239 @@
+//! Conversions between the machine's types and their stored form, the messages of `quorate.format.v1`.
+//!
+//! The macros derive both directions from one table, so the two cannot disagree. A field or variant that a
+//! table leaves out, on either side, does not compile.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_format::v1;
+use quorate_types::{ClientId, Epoch, LogTime, NodeId, Revision};
+
+/// A type whose stored form is `S`.
+pub(crate) trait Stored<S>: Sized {
+    fn to_stored(&self) -> S;
+
+    /// The error names the part that this build does not know. A newer release may have written it.
+    fn from_stored(stored: S) -> Result<Self, &'static str>;
+}
+
+/// Types that are their own stored form.
+macro_rules! stored_as_is {
+    ($($type:ty),+ $(,)?) => {$(
+        impl $crate::stored::Stored<$type> for $type {
+            fn to_stored(&self) -> Self {
+                self.clone()
+            }
+
+            fn from_stored(stored: Self) -> Result<Self, &'static str> {
+                Ok(stored)
+            }
+        }
+    )+};
+}
+
+/// Newtypes of `u64`.
+macro_rules! stored_as_u64 {
+    ($($type:ident),+) => {$(
+        impl $crate::stored::Stored<u64> for $type {
+            fn to_stored(&self) -> u64 {
+                self.0
+            }
+
+            fn from_stored(stored: u64) -> Result<Self, &'static str> {
+                Ok(Self(stored))
+            }
+        }
+    )+};
+}
+
+/// Lets a type be stored in a message field or a `oneof`, which prost makes optional. It must be present.
+macro_rules! stored_required {
+    ($type:ident <=> $stored:ty) => {
+        impl $crate::stored::Stored<Option<$stored>> for $type {
+            fn to_stored(&self) -> Option<$stored> {
+                Some(<Self as $crate::stored::Stored<$stored>>::to_stored(self))
+            }
+
+            fn from_stored(stored: Option<$stored>) -> Result<Self, &'static str> {
+                let stored = stored.ok_or(concat!("a form of ", stringify!($type)))?;
+                <Self as $crate::stored::Stored<$stored>>::from_stored(stored)
+            }
+        }
+    };
+}
+
+/// A struct stored as a message: `Type <=> Message { same, names; stored_name: field }`.
+macro_rules! stored_struct {
+    ($($type:ident <=> $module:ident::$message:ident { $($same:ident),* $(; $($name:ident: $field:ident),+)? })+) => {$(
+        impl $crate::stored::Stored<$module::$message> for $type {
+            fn to_stored(&self) -> $module::$message {
+                $module::$message {
+                    $($same: $crate::stored::Stored::to_stored(&self.$same),)*
+                    $($($name: $crate::stored::Stored::to_stored(&self.$field),)+)?
+                }
+            }
+
+            fn from_stored(stored: $module::$message) -> Result<Self, &'static str> {
+                Ok(Self {
+                    $($same: $crate::stored::Stored::from_stored(stored.$same)?,)*
+                    $($($field: $crate::stored::Stored::from_stored(stored.$name)?,)+)?
+                })
+            }
+        }
+
+        $crate::stored::stored_required!($type <=> $module::$message);
+    )+};
+}
+
+/// A struct stored as a table row. The fields are as in `stored_struct!`, followed by
+/// `key KeyType = pattern => [fields that come from the key];`.
+macro_rules! stored_row {
+    ($(
+        $type:ident <=> $module:ident::$message:ident { $($same:ident),* $(; $($name:ident: $field:ident),+)? }
+        key $key_type:ty = $key:pat => [$($key_field:ident),*];
+    )+) => {$(
+        impl $crate::table::Value<$key_type> for $type {
+            fn encode(&self) -> Vec<u8> {
+                prost::Message::encode_to_vec(&$module::$message {
+                    $($same: $crate::stored::Stored::to_stored(&self.$same),)*
+                    $($($name: $crate::stored::Stored::to_stored(&self.$field),)+)?
+                })
+            }
+
+            fn decode($key: $key_type, bytes: &[u8]) -> Option<Self> {
+                let row: $module::$message = prost::Message::decode(bytes).ok()?;
+                Some(Self {
+                    $($key_field,)*
+                    $($same: $crate::stored::Stored::from_stored(row.$same).ok()?,)*
+                    $($($field: $crate::stored::Stored::from_stored(row.$name).ok()?,)+)?
+                })
+            }
+        }
+    )+};
+}
+
+/// An enum stored as a `oneof`, with one line for each variant: `Variant { a, b } <=> Stored(Message { a, x: b });`.
+/// The right side serves as both expression and pattern. For a variant without data it is only the name.
+/// Hand-written match arms may follow, in `to_stored { .. } from_stored { .. }`.
+macro_rules! stored_enum {
+    (
+        $type:ident <=> $oneof:ident {$(
+            $variant:ident $({ $($field:ident),+ })? $(($inner:ident))? <=> $stored:ident $(($($payload:tt)+))?;
+        )+}
+        $(to_stored { $($to_arms:tt)* } from_stored { $($from_arms:tt)* })?
+    ) => {
+        impl $crate::stored::Stored<$oneof> for $type {
+            fn to_stored(&self) -> $oneof {
+                match self {
+                    $(Self::$variant $({ $($field),+ })? $(($inner))? => {
+                        $($(let $field = $crate::stored::Stored::to_stored($field);)+)?
+                        $(let $inner = $crate::stored::Stored::to_stored($inner);)?
+                        $oneof::$stored($crate::stored::stored_enum!(@value $($($payload)+)?))
+                    })+
+                    $($($to_arms)*)?
+                }
+            }
+
+            fn from_stored(stored: $oneof) -> Result<Self, &'static str> {
+                Ok(match stored {
+                    $($oneof::$stored($crate::stored::stored_enum!(@pattern $($($payload)+)?)) => {
+                        Self::$variant
+                            $({ $($field: $crate::stored::Stored::from_stored($field)?),+ })?
+                            $(($crate::stored::Stored::from_stored($inner)?))?
+                    })+
+                    $($($from_arms)*)?
+                })
+            }
+        }
+
+        $crate::stored::stored_required!($type <=> $oneof);
+    };
+    (@value) => { $crate::stored::NoData::VALUE };
+    (@pattern) => { _ };
+    (@$position:ident $($payload:tt)+) => { $($payload)+ };
+}
+
+pub(crate) use {stored_as_is, stored_as_u64, stored_enum, stored_required, stored_row, stored_struct};
+
+/// What a `oneof` holds for a variant without data.
+pub(crate) trait NoData {
+    const VALUE: Self;
+}
+
+impl NoData for bool {
+    const VALUE: Self = true;
+}
+
+impl NoData for v1::Done {
+    const VALUE: Self = Self {};
+}
+
+stored_as_is!(bool, u32, u64, i64, f32, f64, String, Bytes, BTreeMap<String, String>, BTreeMap<String, u64>);
+stored_as_u64!(Epoch, LogTime, NodeId, Revision);
+
+/// An absent id or code is stored as 0.
+macro_rules! zero_is_none {
+    ($($number:ty),+) => {$(
+        impl<T: Stored<$number>> Stored<$number> for Option<T> {
+            fn to_stored(&self) -> $number {
+                self.as_ref().map_or(0, T::to_stored)
+            }
+
+            fn from_stored(stored: $number) -> Result<Self, &'static str> {
+                (stored != 0).then(|| T::from_stored(stored)).transpose()
+            }
+        }
+    )+};
+}
+
+zero_is_none!(i32, u32, u64);
+
+impl<T: Stored<S>, S> Stored<Option<S>> for Option<T> {
+    fn to_stored(&self) -> Option<S> {
+        self.as_ref().map(T::to_stored)
+    }
+
+    fn from_stored(stored: Option<S>) -> Result<Self, &'static str> {
+        stored.map(T::from_stored).transpose()
+    }
+}
+
+impl<T: Stored<S>, S> Stored<Vec<S>> for Vec<T> {
+    fn to_stored(&self) -> Vec<S> {
+        self.iter().map(T::to_stored).collect()
+    }
+
+    fn from_stored(stored: Vec<S>) -> Result<Self, &'static str> {
+        stored.into_iter().map(T::from_stored).collect()
+    }
+}
+
+/// Converts with two functions, where no table fits: `Type => Stored, "what it is", to, from;`. `from`
+/// returns `None` for a value that it does not know.
+macro_rules! stored_with {
+    ($($type:ty => $stored:ty, $what:expr, $to:expr, $from:expr;)+) => {$(
+        impl $crate::stored::Stored<$stored> for $type {
+            fn to_stored(&self) -> $stored {
+                let to: fn(&Self) -> $stored = $to;
+                to(self)
+            }
+
+            fn from_stored(stored: $stored) -> Result<Self, &'static str> {
+                let from: fn($stored) -> Option<Self> = $from;
+                from(stored).ok_or($what)
+            }
+        }
+    )+};
+}
+
+pub(crate) use stored_with;
+
+stored_with! {
+    bool => u32, "a flag", |flag| u32::from(*flag), |stored| Some(stored != 0);
+    u32 => u64, "a number", |number| u64::from(*number), |stored| u32::try_from(stored).ok();
+    i64 => u64, "a number", |number| number.cast_unsigned(), |stored| Some(stored.cast_signed());
+    ClientId => Bytes, "a client id",
+        |client| Bytes::copy_from_slice(&client.to_bytes()),
+        |stored| ClientId::from_bytes(&stored);
+}
