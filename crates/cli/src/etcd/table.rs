@@ -139,7 +139,7 @@ pub(super) static GENERAL: &[Row] = &[
 pub(super) static SECURITY: &[Row] = &[
     row("cert-file key-file", Mapped("TLS for https client URLs")),
     row("trusted-ca-file", Mapped("clients must present a certificate from this CA")),
-    row("client-cert-auth?", Mapped("the common name of a client's certificate is its user")),
+    row("client-cert-auth?", Setting("auth-client-cert-user", same)),
     row("peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth?",
         Mapped("TLS between members, which is always mutual")),
     row("tls-min-version cipher-suites", Mapped("restricts TLS 1.2, which only clients may use")),

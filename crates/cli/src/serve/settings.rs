@@ -37,6 +37,7 @@ pub(crate) struct Settings {
     http: Option<String>,
     tls: Option<TlsFiles>,
     require_login: bool,
+    client_cert_user: bool,
     token_ttl: Duration,
     profile: Profile,
     session_grace: Duration,
@@ -80,6 +81,11 @@ impl Settings {
     }
 
     pub(super) fn checked(self) -> Result<Self, String> {
+        if self.client_cert_user && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none()) {
+            return Err(
+                "auth.client_cert_user needs tls_client_ca, which verifies the certificates".to_owned(),
+            );
+        }
         self.builder().check().map_err(|error| chain(&error))?;
         Ok(self)
     }
@@ -133,6 +139,7 @@ impl Settings {
             http,
             tls,
             require_login: values.parse("require-login", boolean)?,
+            client_cert_user: values.parse("auth-client-cert-user", boolean)?,
             token_ttl: values.parse("auth-token-ttl", |text| match value::seconds(text)? {
                 0 => Err("expected at least one second".to_owned()),
                 seconds => Ok(Duration::from_secs(seconds)),
@@ -184,6 +191,7 @@ impl Settings {
             .joins(self.joins)
             .data_dir(&self.data_dir)
             .require_login(self.require_login)
+            .client_cert_user(self.client_cert_user)
             .auth_token_ttl(self.token_ttl)
             .profile(self.profile)
             .snapshot(self.snapshot)
@@ -491,6 +499,7 @@ mod tests {
                 "tls_key = 'k'",
                 "incomplete TLS settings: tls_ca missing",
             ),
+            ("", "auth.client_cert_user = true", "needs tls_client_ca"),
             ("--tls-client-ca c", "", "tls_cert, tls_key, tls_ca missing"),
         ];
         for (line, file, want) in cases {

@@ -15,7 +15,10 @@ pub(crate) struct Setting {
 impl Setting {
     /// Its key in the configuration file.
     pub(crate) fn key(&self) -> String {
-        self.flag.replace("lease-", "lease.").replace('-', "_")
+        self.flag
+            .replace("lease-", "lease.")
+            .replace("auth-client-", "auth.client-")
+            .replace('-', "_")
     }
 
     /// Its environment variable.
@@ -111,6 +114,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
         default: Some("false"),
         help: "While etcd authentication is enabled, also require a login for the catalog, workers and the rest \
                of the coordinator API. Use the same value on all replicas",
+    },
+    Setting {
+        flag: "auth-client-cert-user",
+        value: "BOOL",
+        default: Some("false"),
+        help: "A request without a token acts as the user that the common name of its client certificate \
+               names. Needs a client CA",
     },
     Setting {
         flag: "auth-token-ttl",
