@@ -183,9 +183,19 @@ pub(crate) fn no_password_user() -> Status {
     Status::unknown("auth: authentication failed, password was given for no password user")
 }
 
-/// A bcrypt hash instead of a password.
+/// A `hashedPassword` that cannot be used.
 pub(crate) fn hashed_password() -> Status {
-    Status::invalid_argument("etcdserver: hashedPassword is not supported; send the password itself")
+    let max = quorate_types::limits::KV_BCRYPT_COST_MAX;
+    Status::invalid_argument(format!(
+        "etcdserver: hashedPassword must be a bcrypt hash in base64, with a cost of at most {max}"
+    ))
+}
+
+/// A `hashedPassword` while a replica may be unable to verify it.
+pub(crate) fn hashed_password_needs_upgrade() -> Status {
+    Status::failed_precondition(
+        "etcdserver: hashedPassword needs every replica to be upgraded; send the password itself",
+    )
 }
 
 /// There are no tokens.

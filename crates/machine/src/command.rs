@@ -23,7 +23,7 @@ use crate::object_id::LeaseId;
 use crate::reply::{Outcome, Reply};
 use crate::stored::{Stored, stored_as_is, stored_enum, stored_struct};
 use crate::txn::Txn;
-use crate::user::{KvCaller, KvGrant, KvNeed, KvPassword, KvPermission, KvSecret};
+use crate::user::{KvCaller, KvGrant, KvNeed, KvPassword, KvPasswordKind, KvPermission, KvSecret};
 use crate::work::{self, WorkCommand};
 use crate::{entry, lease};
 
@@ -197,6 +197,11 @@ pub enum KvAuthChange {
         key: Bytes,
         range_end: Bytes,
     },
+    /// Sets the secret that signs tokens, unless there is one. A state imported from etcd has none.
+    InitSecret {
+        /// 32 random bytes.
+        secret: KvSecret,
+    },
 }
 
 /// Names one write of one client, so that it happens at most once however often it is proposed.
@@ -286,6 +291,8 @@ impl Command {
             Self::Kv(txn) => Some(KvNeed::Txn(txn)),
             Self::GrantKvLease { .. } => Some(KvNeed::Known),
             Self::RevokeKvLease { lease } => Some(KvNeed::WriteLease(*lease)),
+            // A replica proposes it during the first login, before any token can exist.
+            Self::KvAuth(KvAuthChange::InitSecret { .. }) => None,
             Self::KvAuth(_) => Some(KvNeed::Root),
             Self::By(_, command) => command.need(),
             _ => None,
@@ -315,6 +322,17 @@ impl Command {
             | Self::AddPendingMember(_)
             | Self::MovePendingMember { .. }
             | Self::RemovePendingMember { .. } => feature::ETCD_OPERATIONS,
+            Self::KvAuth(KvAuthChange::InitSecret { .. }) => feature::ETCD_OPERATIONS,
+            Self::KvAuth(
+                KvAuthChange::AddUser {
+                    password: Some(password),
+                    ..
+                }
+                | KvAuthChange::ChangePassword {
+                    password: Some(password),
+                    ..
+                },
+            ) if password.kind == KvPasswordKind::Bcrypt => feature::ETCD_OPERATIONS,
             Self::KvAuth(_) => feature::KV_AUTH,
             Self::By(_, command) => command.feature_level().max(feature::KV_AUTH),
             Self::Kv(_) | Self::CompactKv { .. } => feature::KV,

@@ -48,8 +48,8 @@ pub(crate) const ROWS_ONCE: u32 = 7;
 /// From here on large ranges and previous values are left out of the result of a transaction.
 pub(crate) const BOUNDED_RESULTS: u32 = 8;
 
-/// From here on there are alarms and pending members.
-pub(crate) const ETCD_OPERATIONS: u32 = 9;
+/// From here on there are alarms, pending members, bcrypt hashes and states imported from etcd.
+pub const ETCD_OPERATIONS: u32 = 9;
 
 /// The highest level that this binary knows.
 pub const FEATURE_LEVEL_MAX: u32 = ETCD_OPERATIONS;

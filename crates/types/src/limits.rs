@@ -72,6 +72,10 @@ pub const LEASE_QUESTIONS_MAX: usize = 65_536;
 pub const KV_LEASE_TTL_S_MAX: u64 = 9_000_000_000;
 /// Longest name of a user or role of etcd's, bytes. Tokens carry it in the head of every call.
 pub const KV_AUTH_NAME_BYTES_MAX: usize = 1_024;
+/// The highest cost of a bcrypt hash. Anyone can make a replica verify one, and this cost takes about a second.
+pub const KV_BCRYPT_COST_MAX: u32 = 14;
+/// The highest revision that a restored cluster may start at. etcd's API has signed revisions, and they must be able to grow.
+pub const KV_RESTORED_REVISION_MAX: u64 = 1 << 62;
 /// Users of etcd's keys.
 pub const KV_USERS_MAX: usize = 10_000;
 /// Roles of etcd's users.

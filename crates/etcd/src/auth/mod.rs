@@ -34,7 +34,7 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_host::entropy;
 use quorate_replica::machine::{
-    Command, Image, KvAuthChange, KvAuthRule, KvCaller, KvNeed, KvPassword, KvSecret, Reply,
+    Command, ETCD_OPERATIONS, Image, KvAuthChange, KvAuthRule, KvCaller, KvNeed, KvPassword, KvSecret, Reply,
 };
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -115,33 +115,55 @@ impl<N: Node> Auth<N> {
         self.node.stamp().header(image.kv_revision())
     }
 
-    /// What is to be kept of a password, for who may change one: whoever may not is not worked for.
-    async fn derive(
+    /// The hash to store for a new password. Checks the caller first, so that only root can cause the work.
+    async fn hash(
         &self,
         shown: &Credentials,
-        password: String,
+        password: NewPassword,
         deadline: Instant,
     ) -> Result<KvPassword, Status> {
         let required = self.guard.require(&self.node, shown, &KvNeed::Root, deadline);
         required.await.map_err(error::denied)?;
-        let derived = self.passwords.derive(password, deadline).await;
-        derived.map_err(|_| error::too_many_requests())
+        let has_bcrypt = self.now(deadline).await?.feature_level() >= ETCD_OPERATIONS;
+        match password {
+            NewPassword::Plain(password) => {
+                let derived = self.passwords.derive(password, has_bcrypt, deadline).await;
+                derived.map_err(|_| error::too_many_requests())
+            }
+            NewPassword::Hashed(_) if !has_bcrypt => Err(error::hashed_password_needs_upgrade()),
+            NewPassword::Hashed(hash) => password::parse_hashed(&hash).ok_or_else(error::hashed_password),
+        }
+    }
+
+    /// The secret that signs tokens. A cluster imported from etcd gets it at its first login.
+    async fn secret(&self, image: &Image, deadline: Instant) -> Result<KvSecret, Status> {
+        if let Some(secret) = image.kv_auth().secret() {
+            return Ok(secret.clone());
+        }
+        let secret = random_secret();
+        let command = Command::KvAuth(KvAuthChange::InitSecret { secret });
+        crate::node::decide(&self.node, command, deadline).await?;
+        // A concurrent login may have set its own first.
+        let image = self.now(deadline).await?;
+        image.kv_auth().secret().cloned().ok_or_else(error::unexpected)
     }
 }
 
-/// A bcrypt hash cannot be verified here, and ignoring it would set the empty password. With both, etcd uses the password.
-fn reject_hash_alone(password: &str, hashed_password: &str) -> Result<(), Status> {
-    match password.is_empty() && !hashed_password.is_empty() {
-        true => Err(error::hashed_password()),
-        false => Ok(()),
-    }
+enum NewPassword {
+    Plain(String),
+    /// A bcrypt hash in base64.
+    Hashed(String),
+}
+
+fn random_secret() -> KvSecret {
+    let secret = [entropy::random_u128(), entropy::random_u128()].map(u128::to_be_bytes);
+    KvSecret(secret.concat().into())
 }
 
 #[tonic::async_trait]
 impl<N: Node> auth_server::Auth for Auth<N> {
     async fn auth_enable(&self, request: Request<AuthEnableRequest>) -> Answer<AuthEnableResponse> {
-        let secret = [entropy::random_u128(), entropy::random_u128()].map(u128::to_be_bytes);
-        let secret = KvSecret(secret.concat().into());
+        let secret = random_secret();
         let change = KvAuthChange::Enable { secret };
         let header = self.changed(request.metadata(), change).await?;
         Ok(Response::new(AuthEnableResponse { header }))
@@ -167,9 +189,9 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         let AuthenticateRequest { name, password } = request.into_inner();
         let image = self.now(deadline).await?;
         let auth = image.kv_auth();
-        let (true, Some(secret)) = (auth.is_on(), auth.secret()) else {
+        if !auth.is_on() {
             return Err(error::auth_not_enabled());
-        };
+        }
         let user = auth.user(&name).ok_or_else(error::auth_failed)?;
         if user.no_password {
             return Err(error::no_password_user());
@@ -179,6 +201,7 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         if !fits.map_err(|_| error::too_many_requests())? {
             return Err(error::auth_failed());
         }
+        let secret = self.secret(&image, deadline).await?;
         self.guard.synchronize_clock(&self.node, deadline).await;
         // Of the state that had the password: when it was changed meanwhile, the token is worth nothing.
         let by = KvCaller {
@@ -187,7 +210,7 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         };
         Ok(Response::new(AuthenticateResponse {
             header: Some(self.header(&image)),
-            token: self.guard.token(secret, &by),
+            token: self.guard.token(&secret, &by),
         }))
     }
 
@@ -199,8 +222,12 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         let password = match no_password {
             true => None,
             false => {
-                reject_hash_alone(&request.password, &request.hashed_password)?;
-                Some(self.derive(&shown, request.password, deadline).await?)
+                // With both, etcd uses the password here, and the hash in a change of password.
+                let password = match request.password.is_empty() && !request.hashed_password.is_empty() {
+                    true => NewPassword::Hashed(request.hashed_password),
+                    false => NewPassword::Plain(request.password),
+                };
+                Some(self.hash(&shown, password, deadline).await?)
             }
         };
         let change = KvAuthChange::AddUser {
@@ -245,11 +272,14 @@ impl<N: Node> auth_server::Auth for Auth<N> {
             password,
             hashed_password,
         } = request.into_inner();
-        reject_hash_alone(&password, &hashed_password)?;
-        // As in etcd, none fits from then on.
-        let password = match password.is_empty() {
-            true => None,
-            false => Some(self.derive(&shown, password, deadline).await?),
+        let password = match (password.is_empty(), hashed_password.is_empty()) {
+            // As in etcd, no password matches from then on.
+            (true, true) => None,
+            (false, true) => Some(self.hash(&shown, NewPassword::Plain(password), deadline).await?),
+            (_, false) => Some(
+                self.hash(&shown, NewPassword::Hashed(hashed_password), deadline)
+                    .await?,
+            ),
         };
         let change = KvAuthChange::ChangePassword { name, password };
         let header = self.change(&shown, change, deadline).await?;

@@ -1,16 +1,18 @@
-//! Passwords: what is kept of them, and recognising them.
+//! Hashes and verifies passwords.
 //!
-//! Promises: a password never enters the log; what does is derived from it slowly, with a salt of its own, on threads that serve
-//! nothing else, a few at once; what waits for that is bounded, and so is how long. Left out on purpose: etcd's bcrypt. What is
-//! kept of a password cannot be carried over from etcd or to it, nor can a client send it ready-made.
+//! Only a salted hash enters the log. Hashing runs on blocking threads, a few at once, and the queue for them is bounded in
+//! length and in time. New passwords get bcrypt, as in etcd. PBKDF2 remains for clusters below the feature level that has
+//! bcrypt, and for passwords that bcrypt would truncate.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use base64::Engine;
 use bytes::Bytes;
 use quorate_host::entropy;
 use quorate_replica::machine::{KvPassword, KvPasswordKind};
+use quorate_types::limits::KV_BCRYPT_COST_MAX;
 use ring::{hmac, pbkdf2};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -19,9 +21,57 @@ use tokio_util::task::TaskTracker;
 
 use crate::limits::{PASSWORDS_AT_ONCE, PASSWORDS_VERIFIED_MAX, PASSWORDS_WAITING_MAX};
 
+/// etcd's default, and the minimum that OWASP recommends.
+const BCRYPT_COST: u32 = if cfg!(test) { 4 } else { 10 };
+/// bcrypt reads 72 bytes, including the zero byte that ends the password.
+const BCRYPT_PASSWORD_BYTES_MAX: usize = 71;
 /// What OWASP recommends for PBKDF2 with HMAC-SHA-512.
-const ROUNDS: u32 = if cfg!(test) { 10 } else { 210_000 };
-const HASH_BYTES: usize = 64;
+const PBKDF2_ROUNDS: u32 = if cfg!(test) { 10 } else { 210_000 };
+const PBKDF2_HASH_BYTES: usize = 64;
+
+/// Parses a request's `hashedPassword`: a bcrypt hash in base64. `None` if it is not one, or if its cost is too high.
+pub(super) fn parse_hashed(hashed_password: &str) -> Option<KvPassword> {
+    let text = base64::engine::general_purpose::STANDARD.decode(hashed_password);
+    KvPassword::bcrypt(&text.ok()?).filter(|hash| hash.rounds <= KV_BCRYPT_COST_MAX)
+}
+
+/// `None` if bcrypt would not tell the password from some others.
+fn bcrypt_hash(password: &str, salt: [u8; 16]) -> Option<KvPassword> {
+    if password.len() > BCRYPT_PASSWORD_BYTES_MAX || password.contains('\0') {
+        return None;
+    }
+    KvPassword::bcrypt(&bcrypt::hash_with_salt_bytes(password, BCRYPT_COST, salt).ok()?)
+}
+
+fn pbkdf2_hash(password: &str, salt: [u8; 16]) -> KvPassword {
+    let mut hash = vec![0; PBKDF2_HASH_BYTES];
+    let rounds = NonZeroU32::new(PBKDF2_ROUNDS).unwrap_or(NonZeroU32::MIN);
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA512,
+        rounds,
+        &salt,
+        password.as_bytes(),
+        &mut hash,
+    );
+    KvPassword {
+        kind: KvPasswordKind::Pbkdf2HmacSha512,
+        rounds: PBKDF2_ROUNDS,
+        salt: Bytes::copy_from_slice(&salt),
+        hash: Bytes::from(hash),
+    }
+}
+
+fn verify(password: &str, stored: &KvPassword) -> bool {
+    match stored.kind {
+        KvPasswordKind::Bcrypt => std::str::from_utf8(&stored.hash)
+            .is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false)),
+        KvPasswordKind::Pbkdf2HmacSha512 => {
+            let rounds = NonZeroU32::new(stored.rounds).unwrap_or(NonZeroU32::MIN);
+            let algorithm = pbkdf2::PBKDF2_HMAC_SHA512;
+            pbkdf2::verify(algorithm, rounds, &stored.salt, password.as_bytes(), &stored.hash).is_ok()
+        }
+    }
+}
 
 /// There was no turn: too many wait, or it would have come too late. Nothing was done.
 #[derive(Debug, PartialEq, Eq)]
@@ -77,30 +127,22 @@ impl Passwords {
         }
     }
 
-    /// What is to be kept of a password.
-    pub(super) async fn derive(&self, password: String, deadline: Instant) -> Result<KvPassword, NoTurn> {
-        let salt = Bytes::copy_from_slice(&entropy::random_u128().to_be_bytes());
+    /// Hashes a new password. `has_bcrypt` says whether every replica can verify a bcrypt hash.
+    pub(super) async fn derive(
+        &self,
+        password: String,
+        has_bcrypt: bool,
+        deadline: Instant,
+    ) -> Result<KvPassword, NoTurn> {
+        let salt = entropy::random_u128().to_be_bytes();
         self.in_turn(deadline, move || {
-            let mut hash = vec![0; HASH_BYTES];
-            let rounds = NonZeroU32::new(ROUNDS).unwrap_or(NonZeroU32::MIN);
-            pbkdf2::derive(
-                pbkdf2::PBKDF2_HMAC_SHA512,
-                rounds,
-                &salt,
-                password.as_bytes(),
-                &mut hash,
-            );
-            KvPassword {
-                kind: KvPasswordKind::Pbkdf2HmacSha512,
-                rounds: ROUNDS,
-                salt,
-                hash: Bytes::from(hash),
-            }
+            let preferred = has_bcrypt.then(|| bcrypt_hash(&password, salt)).flatten();
+            preferred.unwrap_or_else(|| pbkdf2_hash(&password, salt))
         })
         .await
     }
 
-    /// Whether a password is the one that this was kept of.
+    /// Whether a password matches the stored hash.
     pub(super) async fn fits(
         &self,
         password: String,
@@ -117,15 +159,7 @@ impl Passwords {
             if verified.contains(&fingerprint) {
                 return true;
             }
-            let KvPassword {
-                kind: KvPasswordKind::Pbkdf2HmacSha512,
-                rounds,
-                salt,
-                hash,
-            } = kept;
-            let rounds = NonZeroU32::new(rounds).unwrap_or(NonZeroU32::MIN);
-            let algorithm = pbkdf2::PBKDF2_HMAC_SHA512;
-            let fits = pbkdf2::verify(algorithm, rounds, &salt, password.as_bytes(), &hash).is_ok();
+            let fits = verify(&password, &kept);
             if fits {
                 verified.insert(fingerprint);
             }
@@ -171,23 +205,55 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_password_fits_what_was_kept_of_it_and_no_other() {
+    async fn a_password_matches_its_hash_and_no_other_does() {
+        use KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
-        for password in ["secret", "", "é\0"] {
-            let derive = || passwords.derive(password.to_owned(), soon());
+        let (longest, too_long) = ("x".repeat(71), "x".repeat(72));
+        for (password, has_bcrypt, kind) in [
+            ("secret", true, Bcrypt),
+            ("", true, Bcrypt),
+            (longest.as_str(), true, Bcrypt),
+            (too_long.as_str(), true, Pbkdf2HmacSha512),
+            ("é\0é", true, Pbkdf2HmacSha512),
+            ("secret", false, Pbkdf2HmacSha512),
+        ] {
+            let derive = || passwords.derive(password.to_owned(), has_bcrypt, soon());
             let (kept, again) = (derive().await.expect("a turn"), derive().await.expect("a turn"));
+            assert_eq!(kept.kind, kind, "{password:?}");
             assert_ne!(kept, again, "each has a salt of its own");
-            for (tried, want) in [(password, true), ("other", false), ("secret ", false)] {
+            let longer = format!("{password}x");
+            for (tried, want) in [(password, true), ("é", false), (longer.as_str(), false)] {
                 let fits = passwords.fits(tried.to_owned(), kept.clone(), soon()).await;
                 assert_eq!(fits, Ok(want), "{tried:?} for {password:?}");
             }
         }
     }
 
+    #[test]
+    fn a_hashed_password_is_a_bcrypt_hash_of_bounded_cost() {
+        // A test vector of OpenBSD's bcrypt, for the password "U*U".
+        let hash = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyoeW";
+        let parse = |text: &str| parse_hashed(&base64::engine::general_purpose::STANDARD.encode(text));
+        let parsed = parse(hash).expect("a hash");
+        assert!(verify("U*U", &parsed) && !verify("U*U*", &parsed));
+        assert!(parse(&hash.replace("$05$", "$14$")).is_some());
+        for (from, to) in [
+            ("$05$", "$15$"),
+            ("$05$", "$03$"),
+            ("$05$", "$+5$"),
+            ("$2a$", "$1a$"),
+            ("eW", "e"),
+            ("eW", "e!"),
+        ] {
+            assert!(parse(&hash.replace(from, to)).is_none(), "{to}");
+        }
+        assert!(parse_hashed(hash).is_none(), "not base64");
+    }
+
     #[tokio::test]
     async fn only_a_repeated_correct_password_skips_the_slow_hash() {
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
-        let derive = || passwords.derive("secret".to_owned(), soon());
+        let derive = || passwords.derive("secret".to_owned(), true, soon());
         let (kept, changed) = (derive().await.expect("a turn"), derive().await.expect("a turn"));
         for (password, want) in [("secret", true), ("guess", false)] {
             assert_eq!(
@@ -217,14 +283,14 @@ mod tests {
         let busy = Arc::clone(&passwords.turns);
         let at_work = u32::try_from(PASSWORDS_AT_ONCE).expect("a few");
         let turns = busy.acquire_many(at_work).await.expect("turns");
-        let late = passwords.derive("a".to_owned(), Instant::now()).await;
+        let late = passwords.derive("a".to_owned(), true, Instant::now()).await;
         assert_eq!(late, Err(NoTurn), "its time is up");
         let full = u32::try_from(PASSWORDS_WAITING_MAX).expect("not many");
         let waiting = passwords.waiting.acquire_many(full).await.expect("places");
         drop(turns);
-        let refused = passwords.derive("a".to_owned(), soon()).await;
+        let refused = passwords.derive("a".to_owned(), true, soon()).await;
         assert_eq!(refused, Err(NoTurn), "too many wait");
         drop(waiting);
-        assert!(passwords.derive("a".to_owned(), soon()).await.is_ok());
+        assert!(passwords.derive("a".to_owned(), true, soon()).await.is_ok());
     }
 }

@@ -377,32 +377,73 @@ async fn what_changes_under_way_is_judged_again() {
     );
 }
 
+/// A test vector of bcrypt, the hash of `U*U`, in base64.
+const HASHED: &str = "JDJhJDA1JENDQ0NDQ0NDQ0NDQ0NDQ0NDQ0NDQy5FNVlQTzlrbXl1Ukd5aDBYb3VRWWI0WU1KS3Z5b2VX";
+
+fn add_hashed(name: &str, hashed_password: &str) -> AuthUserAddRequest {
+    AuthUserAddRequest {
+        hashed_password: hashed_password.to_owned(),
+        ..add(name, "")
+    }
+}
+
 #[tokio::test]
-async fn a_hashed_password_alone_is_rejected_and_changes_nothing() {
+async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
     let (auth, _) = services();
     enable(&auth.node);
-    let unsupported = error(
+    let invalid = error(
         Code::InvalidArgument,
-        "hashedPassword is not supported; send the password itself",
+        "hashedPassword must be a bcrypt hash in base64, with a cost of at most 14",
     );
-    let hashed = |password: &str| AuthUserAddRequest {
-        hashed_password: "JDJhJDEwJA==".to_owned(),
-        ..add("two", password)
-    };
-    assert_eq!(told(auth.user_add(by("root", hashed(""))).await), unsupported);
+    let added = auth.user_add(by("root", add_hashed("two", "JDJhJDEwJA=="))).await;
+    assert_eq!(told(added), invalid);
     assert!(auth.node.image().kv_auth().user("two").is_none());
-    auth.user_add(by("root", hashed("secret")))
+    auth.user_add(by("root", add_hashed("two", HASHED)))
         .await
-        .expect("the password counts");
+        .expect("a user");
+    assert!(log_in(&auth, "two", "").await.is_err());
+    log_in(&auth, "two", "U*U").await.expect("the hashed password");
 
-    let change = AuthUserChangePasswordRequest {
-        name: "two".to_owned(),
+    let change = |hashed_password: &str| AuthUserChangePasswordRequest {
+        name: "one".to_owned(),
         password: String::new(),
-        hashed_password: "JDJhJDEwJA==".to_owned(),
+        hashed_password: hashed_password.to_owned(),
     };
+    auth.user_change_password(by("root", change(HASHED)))
+        .await
+        .expect("a change");
     assert_eq!(
-        told(auth.user_change_password(by("root", change)).await),
-        unsupported
+        told(auth.user_change_password(by("root", change("?"))).await),
+        invalid
     );
-    log_in(&auth, "two", "secret").await.expect("the old password");
+    log_in(&auth, "one", "U*U").await.expect("the hashed password");
+}
+
+#[tokio::test]
+async fn bcrypt_waits_until_every_replica_has_it_and_older_hashes_keep_working() {
+    use quorate_replica::machine::KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
+    let node = Memory::of_the_first_level();
+    let raise = |level| {
+        assert!(matches!(
+            node.apply(&Command::RaiseFeatureLevel { level }),
+            Ok(Ok(_))
+        ))
+    };
+    let kind = |name: &str| Some(node.image().kv_auth().user(name)?.password.as_ref()?.kind);
+    let auth = Auth::new(node.clone(), Guard::new(), TaskTracker::new(), Handle::current());
+    raise(ETCD_OPERATIONS - 1);
+    enable(&node);
+    let added = auth.user_add(by("root", add_hashed("old", HASHED))).await;
+    assert_eq!(told(added).0, Code::FailedPrecondition);
+    auth.user_add(by("root", add("old", "secret")))
+        .await
+        .expect("a user");
+    raise(ETCD_OPERATIONS);
+    auth.user_add(by("root", add("new", "secret")))
+        .await
+        .expect("a user");
+    assert_eq!((kind("old"), kind("new")), (Some(Pbkdf2HmacSha512), Some(Bcrypt)));
+    for name in ["old", "new"] {
+        log_in(&auth, name, "secret").await.expect("the password");
+    }
 }

@@ -42,6 +42,7 @@ pub(crate) fn change(txn: &mut Txn<'_>, change: &KvAuthChange) -> Result<Reply, 
 fn decide(auth: &KvAuth, change: &KvAuthChange) -> Result<Vec<AuthWrite>, No> {
     match change {
         KvAuthChange::Enable { secret } => enable(auth, secret),
+        KvAuthChange::InitSecret { secret } => init_secret(auth, secret),
         KvAuthChange::Disable => Ok(disable(auth)),
         KvAuthChange::AddUser {
             name,
@@ -110,6 +111,18 @@ fn enable(auth: &KvAuth, secret: &KvSecret) -> Result<Vec<AuthWrite>, No> {
     head.is_on = true;
     head.secret = Some(secret.clone());
     head.enabled_at = head.revision;
+    Ok(vec![AuthWrite::Head(head)])
+}
+
+fn init_secret(auth: &KvAuth, secret: &KvSecret) -> Result<Vec<AuthWrite>, No> {
+    if auth.secret().is_some() {
+        return Ok(Vec::new());
+    }
+    if !is_secret(secret) {
+        return Err(No::InvalidManagement);
+    }
+    let mut head = auth.head().clone();
+    head.secret = Some(secret.clone());
     Ok(vec![AuthWrite::Head(head)])
 }
 

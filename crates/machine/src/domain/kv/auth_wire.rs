@@ -12,6 +12,7 @@ pub(crate) fn auth_to_wire(change: Change) -> v1::KvAuthChange {
     let password = |password: Option<KvPassword>| password.as_ref().map(KvPassword::to_wire);
     let change = match change {
         Change::Enable { secret } => Wire::Enable(v1::EnableKvAuth { secret: secret.0 }),
+        Change::InitSecret { secret } => Wire::InitSecret(secret.0),
         Change::Disable => Wire::Disable(v1::DisableKvAuth {}),
         Change::AddUser {
             name,
@@ -52,6 +53,9 @@ pub(crate) fn auth_from_wire(change: v1::KvAuthChange) -> Option<Change> {
     };
     Some(match change.change? {
         Wire::Enable(v1::EnableKvAuth { secret }) => Change::Enable {
+            secret: KvSecret(secret),
+        },
+        Wire::InitSecret(secret) => Change::InitSecret {
             secret: KvSecret(secret),
         },
         Wire::Disable(v1::DisableKvAuth {}) => Change::Disable,

@@ -28,6 +28,8 @@ impl fmt::Debug for KvSecret {
 pub enum KvPasswordKind {
     /// PBKDF2 with HMAC-SHA-512.
     Pbkdf2HmacSha512 = 1,
+    /// bcrypt, from feature level 9. `rounds` is the cost, and `hash` the usual text, which includes the salt.
+    Bcrypt = 2,
 }
 
 /// What a password was turned into, so that it can be recognised and not be had back.
@@ -50,6 +52,26 @@ impl fmt::Debug for KvPassword {
 }
 
 impl KvPassword {
+    /// Wraps a bcrypt hash such as `$2a$10$...`. `None` if the text is not one. The caller limits the cost.
+    #[must_use]
+    pub fn bcrypt(text: &[u8]) -> Option<Self> {
+        let (b"$2a$" | b"$2b$" | b"$2x$" | b"$2y$", rest) = text.split_first_chunk::<4>()? else {
+            return None;
+        };
+        let [tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'$', digits @ ..] = rest else {
+            return None;
+        };
+        let cost = u32::from((tens - b'0') * 10 + (ones - b'0'));
+        let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"./".contains(byte);
+        let is_valid = (4..=31).contains(&cost) && digits.len() == 53 && digits.iter().all(is_digit);
+        is_valid.then(|| Self {
+            kind: KvPasswordKind::Bcrypt,
+            rounds: cost,
+            salt: Bytes::new(),
+            hash: Bytes::copy_from_slice(text),
+        })
+    }
+
     pub(crate) fn to_wire(&self) -> v1::KvPassword {
         v1::KvPassword {
             kind: self.kind as u32,
@@ -63,6 +85,7 @@ impl KvPassword {
         Some(Self {
             kind: match wire.kind {
                 1 => KvPasswordKind::Pbkdf2HmacSha512,
+                2 => KvPasswordKind::Bcrypt,
                 _ => return None,
             },
             rounds: wire.rounds,
