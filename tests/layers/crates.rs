@@ -12,6 +12,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("quorate-tls", &["quorate-host"]),
     ("quorate-format", &["quorate-types"]),
     ("quorate-machine", &["quorate-types", "quorate-format"]),
+    ("quorate-import", &["quorate-types", "quorate-machine"]),
     ("quorate-planner", &["quorate-types", "quorate-machine"]),
     (
         "quorate-store",
@@ -70,6 +71,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-host",
             "quorate-api",
             "quorate-client",
+            "quorate-import",
             "quorate-local",
             "quorate-bench",
             "quorate-workers",

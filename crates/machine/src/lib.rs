@@ -69,8 +69,8 @@ pub use domain::root::{
 };
 pub use domain::session::{Session, Worker, WorkerKind};
 pub use fault::Fault;
-pub use feature::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
-pub use image::{Counts, Image};
+pub use feature::{ETCD_OPERATIONS, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX};
+pub use image::{Counts, Image, KvImport};
 pub use keyspace::{Change, ChangeSet, Compacted, HistoryIter, Row};
 pub use lease::Lease;
 pub use machine::{Applied, DecodedEntry, Machine, Restorer};

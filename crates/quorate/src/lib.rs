@@ -49,7 +49,9 @@ pub use leading::{LeaderGuard, NotLeading};
 /// Inspects backup files and restores new clusters from them. [`Replica::backup`] takes a backup.
 pub mod backup {
     pub use quorate_replica::machine::Counts;
-    pub use quorate_replica::{Backup, BackupContents, BackupError, Restored, inspect, restore};
+    pub use quorate_replica::{
+        Backup, BackupContents, BackupError, LoadedBackup, Restored, inspect, restore,
+    };
 }
 
 /// Recovers from a permanent loss of quorum: turns a surviving replica's data directory into a cluster of one.

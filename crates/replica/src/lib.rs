@@ -36,7 +36,9 @@ mod state;
 pub use quorate_machine as machine;
 pub use quorate_planner as planner;
 
-pub use backup::{Backup, BackupContents, BackupError, Restored, SealedBackup, inspect, restore};
+pub use backup::{
+    Backup, BackupContents, BackupError, LoadedBackup, Restored, SealedBackup, inspect, restore,
+};
 pub use base::config::{
     AutoCompaction, ConfigError, Listed, Listeners, ReplicaConfig, SnapshotEvery, Surroundings,
 };

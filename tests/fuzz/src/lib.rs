@@ -8,6 +8,7 @@
 //! | [`entry`] | entries of the log |
 //! | [`envelope`] | what is written down: messages and openraft's small values |
 //! | [`snapshot`] | a snapshot file, as it is or with its checksums put right |
+//! | [`etcd_snapshot()`] | a snapshot file of etcd's, or edits of one |
 //! | [`request`] | calls of any method of both APIs at a replica's public port, messages unread |
 //! | [`peer`] | the same at the port for other replicas |
 //! | [`config`] | the configuration file |
@@ -17,6 +18,7 @@
 
 mod bytes;
 mod drawn;
+mod etcd_snapshot;
 #[path = "../../../crates/machine/tests/laws/generate.rs"]
 mod generate;
 #[path = "../../../crates/machine/tests/laws/generate_kv.rs"]
@@ -32,17 +34,19 @@ mod pipes;
 
 pub use bytes::{config, entry, envelope, snapshot};
 pub use drawn::{catalog, keys, laws};
+pub use etcd_snapshot::etcd_snapshot;
 pub use node::{peer, request};
 
 /// Takes any bytes; panics when something is wrong.
 pub type Target = fn(&[u8]);
 
 /// Every target by its name.
-pub const TARGETS: [(&str, Target); 9] = [
+pub const TARGETS: [(&str, Target); 10] = [
     ("catalog", catalog),
     ("config", config),
     ("entry", entry),
     ("envelope", envelope),
+    ("etcd_snapshot", etcd_snapshot),
     ("keys", keys),
     ("laws", laws),
     ("peer", peer),

@@ -1,5 +1,6 @@
 //! `quorate snapshot`: saves, inspects and restores backups.
 
+mod etcd;
 mod save;
 mod source;
 mod view;
@@ -7,15 +8,17 @@ mod view;
 use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
-use quorate::backup::{inspect, restore};
+use quorate::backup::{LoadedBackup, inspect};
 use quorate::{Coordinator, MemberName};
+use quorate_import::is_etcd_file;
 
 use crate::connect::Connection;
 use crate::exit::Failure;
-use crate::output::{Format, Output};
+use crate::output::{Format, Output, note};
 use crate::serve;
+use etcd::EtcdView;
 use source::Source;
-use view::{RestoredView, View};
+use view::{RestoredView, View, bytes};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -37,12 +40,12 @@ Examples:
     Save(Save),
     /// Verify a backup and show its contents, without a cluster
     #[command(after_help = "\
-This also reads a file that `etcdctl snapshot save` saved from a Quorate replica.
+This also reads a file that `etcdctl snapshot save` saved from a Quorate replica, or from etcd 3.4 to 3.6.
 
 Example:
   quorate snapshot inspect /backup/monday.snap --output json")]
     Inspect(Inspect),
-    /// Create one replica's data directory for a new cluster from a backup
+    /// Create one replica's data directory for a new cluster from a backup, or from a snapshot of etcd
     #[command(after_help = "\
 Example, on each of three hosts with its own --name and the same file and list:
   quorate snapshot restore monday.snap --data-dir /var/lib/quorate/data --name a \\
@@ -71,6 +74,9 @@ struct Inspect {
     /// The backup, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Accept a file of etcd's without a valid checksum, such as a stopped member's member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: Format,
@@ -93,6 +99,15 @@ struct Restore {
     /// Gives a repeated restore of the same file and list a different cluster ID; use the same text on each replica
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     token: Option<String>,
+    /// Add this to the revision, so that it does not go back for clients; use the same amount on each replica
+    #[arg(long, value_name = "AMOUNT", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
+    bump_revision: Option<u64>,
+    /// Compact at the bumped revision, so that watchers read the keys again instead of missing writes
+    #[arg(long, requires = "bump_revision")]
+    mark_compacted: bool,
+    /// Accept a file of etcd's without a valid checksum, such as a stopped member's member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: Format,
@@ -102,15 +117,24 @@ struct Restore {
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.command {
         Command::Save(save) => save::run(&save.file, save.force, &save.connection).await,
-        Command::Inspect(wanted) => {
-            let source = Source::open(&wanted.file, None)?;
-            let contents = inspect(source.path()).map_err(|error| source.failure(&error))?;
-            let view = View::of(&wanted.file, &contents);
-            let format = wanted.output;
-            Output { format }.result(&view, || view.show())
-        }
-        Command::Restore(wanted) => self::restored(wanted).await,
+        Command::Inspect(wanted) => inspected(&wanted),
+        Command::Restore(wanted) => restored(wanted).await,
     }
+}
+
+fn inspected(wanted: &Inspect) -> Result<(), Failure> {
+    let source = Source::open(&wanted.file, None)?;
+    let output = Output {
+        format: wanted.output,
+    };
+    if is_etcd_file(source.path()) {
+        let snapshot = etcd::read(&source, wanted.skip_hash_check)?;
+        let view = EtcdView::of(&wanted.file, &snapshot, !wanted.skip_hash_check);
+        return output.result(&view, || view.show());
+    }
+    let contents = inspect(source.path()).map_err(|error| source.failure(&error))?;
+    let view = View::of(&wanted.file, &contents);
+    output.result(&view, || view.show())
 }
 
 async fn restored(wanted: Restore) -> Result<(), Failure> {
@@ -125,9 +149,27 @@ async fn restored(wanted: Restore) -> Result<(), Failure> {
     let name = MemberName::new(wanted.name).map_err(|error| Failure::Usage(error.to_string()))?;
     let token = wanted.token.unwrap_or_default();
     let source = Source::open(&wanted.file, Some(&wanted.data_dir))?;
-    let restored = restore(source.path(), &wanted.data_dir, &name, &listed, &token).await;
+    let is_import = is_etcd_file(source.path());
+    let mut backup = if is_import {
+        let snapshot = etcd::read(&source, wanted.skip_hash_check)?;
+        LoadedBackup::imported(snapshot.image, &snapshot.sha256)
+    } else {
+        LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))?
+    };
+    if let Some(amount) = wanted.bump_revision {
+        let too_large = || Failure::Usage(format!("--bump-revision: {amount} is too large; try 1000000000"));
+        backup = backup.with_bumped_revisions(amount).ok_or_else(too_large)?;
+    }
+    if is_import {
+        note(&format!(
+            "writing the data directory; keys and history take {} of memory, and puts are rejected unless \
+             --quota-backend-bytes is above that",
+            bytes(backup.image().kv_bytes())
+        ));
+    }
+    let restored = backup.restore(&wanted.data_dir, &name, &listed, &token).await;
     let restored = restored.map_err(|error| source.failure(&error))?;
-    let view = RestoredView::of(&name, &wanted.data_dir, &restored);
+    let view = RestoredView::of(&name, &wanted.data_dir, &restored, backup.image().kv_revision());
     let format = wanted.output;
     Output { format }.result(&view, || view.show())
 }

@@ -10,7 +10,7 @@ use crate::exit::{Failure, chain};
 
 pub(super) enum Source<'a> {
     File(&'a Path),
-    /// A copy of standard input, because a backup is read more than once.
+    /// A copy of standard input, because the readers need a file.
     Stdin(NamedTempFile),
 }
 
@@ -43,6 +43,14 @@ impl<'a> Source<'a> {
         match self {
             Self::File(path) => path,
             Self::Stdin(copy) => copy.path(),
+        }
+    }
+
+    /// What messages call it.
+    pub(super) fn name(&self) -> String {
+        match self {
+            Self::File(path) => path.display().to_string(),
+            Self::Stdin(_) => "standard input".to_owned(),
         }
     }
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use bytesize::ByteSize;
-use quorate::MemberName;
 use quorate::backup::{BackupContents, Restored};
+use quorate::{MemberName, Revision};
 use serde::Serialize;
 
 use crate::output::table::pairs;
@@ -134,12 +134,18 @@ pub(super) struct RestoredView {
     data_dir: String,
     index: u64,
     revision: u64,
+    etcd_revision: u64,
     state_digest: String,
     content_digest: String,
 }
 
 impl RestoredView {
-    pub(super) fn of(name: &MemberName, data_dir: &Path, restored: &Restored) -> Self {
+    pub(super) fn of(
+        name: &MemberName,
+        data_dir: &Path,
+        restored: &Restored,
+        etcd_revision: Revision,
+    ) -> Self {
         let contents = &restored.contents;
         Self {
             cluster_id: restored.cluster.to_string(),
@@ -148,6 +154,7 @@ impl RestoredView {
             data_dir: data_dir.display().to_string(),
             index: contents.last.index.0,
             revision: contents.revision.0,
+            etcd_revision: etcd_revision.0,
             state_digest: format!("{:032x}", contents.digest),
             content_digest: format!("{:032x}", contents.content_digest),
         }
@@ -155,8 +162,8 @@ impl RestoredView {
 
     pub(super) fn show(&self) -> String {
         let line = format!(
-            "{} is replica {} (node {}) of the new cluster {}, at revision {}; restore the other replicas, then start them all",
-            self.data_dir, self.name, self.node_id, self.cluster_id, self.revision
+            "{} is replica {} (node {}) of the new cluster {}, at revision {} (etcd keys: {}); restore the other replicas, then start them all",
+            self.data_dir, self.name, self.node_id, self.cluster_id, self.revision, self.etcd_revision
         );
         plain(&line) + "\n"
     }
@@ -170,7 +177,7 @@ pub(super) fn bytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use quorate::backup::Counts;
-    use quorate::{ClusterId, Index, LogTime, Member, NodeId, Position, Revision, Term};
+    use quorate::{ClusterId, Index, LogTime, Member, NodeId, Position, Term};
 
     use super::*;
     use crate::output::json_line;

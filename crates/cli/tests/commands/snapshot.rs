@@ -306,3 +306,63 @@ async fn backups_and_data_directories_are_closed_to_other_users() {
         assert_private(&path);
     }
 }
+
+#[test]
+fn a_snapshot_of_etcd_is_inspected_and_restored() {
+    let whole = include_bytes!("../../../import/tests/snapshots/etcd-3.5.db");
+    let directory = tempfile::tempdir().unwrap();
+    let (file, target) = (directory.path().join("etcd.db"), directory.path().join("data"));
+    let json = |arguments: &[&str]| {
+        let said = say(&[arguments, &["--output", "json"]].concat());
+        assert_eq!(said.code, Some(0), "{said:?}");
+        serde_json::from_str::<Value>(&said.out).unwrap()
+    };
+    let plain = restore(text(&file), text(&target), "a", LIST);
+    let with = |flags: &[&'static str]| [&plain[..], flags].concat();
+
+    let mut flipped = whole.to_vec();
+    flipped[whole.len() / 2] ^= 4;
+    for (bytes, want) in [
+        (&flipped[..], "SHA-256 does not match"),
+        (&whole[..whole.len() / 2], "it is truncated"),
+        (&whole[..whole.len() - 32], "add --skip-hash-check"),
+    ] {
+        fs::write(&file, bytes).unwrap();
+        let said = say(&plain);
+        said.assert_failed(1, &plain);
+        assert!(said.err.contains(want), "{said:?}");
+        assert_eq!(names(directory.path()), ["etcd.db"]);
+    }
+    let running_etcd = fs::File::open(&file).unwrap();
+    running_etcd.lock().unwrap();
+    assert!(
+        say(&with(&["--skip-hash-check"]))
+            .err
+            .contains("etcd is still using it")
+    );
+    running_etcd.unlock().unwrap();
+    let unchecked = json(&with(&["--skip-hash-check"]));
+    fs::remove_dir_all(&target).unwrap();
+
+    fs::write(&file, whole).unwrap();
+    let found = json(&["snapshot", "inspect", text(&file)]);
+    for (field, want) in [("etcd_revision", 11), ("keys", 104), ("leases", 1), ("users", 3)] {
+        assert_eq!(found[field], want, "{field}");
+    }
+    assert_eq!(json(&plain), unchecked);
+    assert_eq!(unchecked["content_digest"], found["content_digest"]);
+    fs::remove_dir_all(&target).unwrap();
+
+    for flags in [
+        &["--bump-revision", "1000"][..],
+        &["--mark-compacted"],
+        &["--bump-revision", "0", "--mark-compacted"],
+        &["--bump-revision", "9223372036854775807", "--mark-compacted"],
+    ] {
+        assert_eq!(say(&with(flags)).code, Some(2), "{flags:?}");
+        assert!(!target.exists(), "{flags:?}");
+    }
+    let bumped = json(&with(&["--bump-revision", "1000", "--mark-compacted"]));
+    assert_eq!(bumped["etcd_revision"], 1011);
+    assert_ne!(bumped["cluster_id"], unchecked["cluster_id"]);
+}

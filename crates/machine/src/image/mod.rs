@@ -6,6 +6,7 @@
 
 mod catalog;
 mod data;
+mod import;
 mod index;
 mod kv;
 mod operations;
@@ -25,6 +26,8 @@ use crate::resource::{Resource, ResourceKind};
 use crate::state::State;
 use crate::work::leadership;
 use crate::{digest, snapshot};
+
+pub use import::KvImport;
 
 /// See the module. A clone costs the same whatever the size.
 #[derive(Debug, Clone)]

@@ -31,7 +31,7 @@ use lease::Leases;
 use tail::Tail;
 use versions::{Versions, taken_by_key};
 
-pub(crate) use auth::{AuthWrite, is_secret};
+pub(crate) use auth::{AuthWrite, Head as AuthHead, is_secret};
 pub use auth::{
     KV_ROOT, KvAccess, KvAuth, KvCaller, KvNeed, KvPassword, KvPasswordKind, KvPermission, KvSecret, KvUser,
 };

@@ -1,7 +1,4 @@
-//! Reading a backup: everything in it is checked, and what it holds is told.
-//!
-//! Promises: [`inspect`] builds the whole state out of the file, so that what it calls sound can be restored. That takes
-//! as much memory as the state. Left out on purpose: a quick look; a backup that was not checked is none.
+//! Reads and verifies a backup. That builds the whole state, so a backup that passes can be restored.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +8,7 @@ use quorate_format::envelope;
 use quorate_format::raft::{Membership, Small};
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
-use quorate_machine::{Counts, Machine};
+use quorate_machine::{Counts, Image, Machine};
 use quorate_store::SnapshotFile;
 use quorate_types::{ClusterId, LogTime, Member, Position, Revision};
 
@@ -58,6 +55,10 @@ pub struct BackupContents {
 /// # Errors
 /// [`BackupError`] if the file cannot be restored. Its chain of causes fits on one line.
 pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
+    read(path).map(|(contents, _)| contents)
+}
+
+pub(super) fn read(path: &Path) -> Result<(BackupContents, Image), BackupError> {
     let (header, mut file) = open(path)?;
     let cause = |cause| BackupError::Records {
         path: path.to_owned(),
@@ -90,7 +91,7 @@ pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
                 .members
         }
     };
-    Ok(BackupContents {
+    let contents = BackupContents {
         format: file.format(),
         cluster: ClusterId::from_bytes(&header.cluster_id)
             .ok_or_else(|| no_backup("it has no cluster id"))?,
@@ -105,11 +106,12 @@ pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
         counts: image.counts(),
         bytes: end.id.bytes,
         crc: end.id.crc,
-    })
+    };
+    Ok((contents, image))
 }
 
-/// The file behind its first record, and that.
-pub(super) fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupError> {
+/// Reads the backup header, and returns it with the rest of the file.
+fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupError> {
     let no_backup = |what| BackupError::NoBackup {
         path: path.to_owned(),
         what,

@@ -9,6 +9,7 @@
 //! a backup is a file.
 
 mod file;
+mod loaded;
 mod plan;
 mod restore;
 mod save;
@@ -22,6 +23,7 @@ use quorate_machine::RestoreError;
 use quorate_store::{OpenError, SnapshotError, StoreError};
 
 pub use file::{BackupContents, inspect};
+pub use loaded::LoadedBackup;
 pub use restore::{Restored, restore};
 pub use save::Backup;
 pub use sealed::SealedBackup;
@@ -59,7 +61,7 @@ pub enum BackupError {
         /// Why it is not a backup.
         what: &'static str,
     },
-    /// The file changed during the restore.
+    /// The file changed during the restore. No longer returned, because a restore reads the file only once.
     #[error("{path} changed during the restore; nothing was restored", path = path.display())]
     Changed {
         /// The file.

@@ -1,26 +1,25 @@
-//! A new cluster out of a backup: one replica's data directory at a time.
+//! Creates a new cluster from a backup, one replica's data directory at a time.
 //!
-//! The directory appears as a whole or not at all, and holds exactly the backup's state. Its log begins after the
-//! backup's last entry, its only snapshot is that entry's, and its members are those of the list, so that Raft finds what
-//! a replica finds that was sent a snapshot and restarted. Place and term go on from the backup's, because the digest of
-//! the state covers the place.
+//! The directory appears whole or not at all. It looks like that of a replica that was sent a snapshot and restarted: the
+//! log starts after the backup's last entry, and the members are those of the list. Index and term continue from the
+//! backup's, because the state digest covers the index.
 //!
-//! Left out on purpose: meeting the other replicas. Nobody knows whether a directory was restored before: one that was
-//! lost after its cluster ran must not be restored again under the same list and token, because the replica would have
-//! forgotten what it had acknowledged.
+//! A restore does not contact the other replicas, so it cannot know whether this directory was restored before. A directory
+//! that was lost after its cluster ran must not be restored again with the same list and token: the replica would lack
+//! writes that it has acknowledged.
 
 use std::path::Path;
 
 use quorate_format::raft::{Membership, Small};
+use quorate_machine::Image;
 use quorate_store::{
     DiskStore, Identity, NewDirectory, RECORDS_PER_WRITE, SnapshotMeta, Store, StoreError, Vote,
 };
-use quorate_types::{ClusterId, MemberName, NodeId};
+use quorate_types::{ClusterId, MemberName, NodeId, Position};
 use tokio::sync::oneshot;
 
-use super::file::{self, inspect};
 use super::plan::{Plan, plan};
-use super::{BackupContents, BackupError};
+use super::{BackupContents, BackupError, LoadedBackup};
 use crate::base::config::{Listed, ReplicaConfig, SnapshotEvery};
 
 /// The result of a restore.
@@ -48,28 +47,44 @@ pub async fn restore(
     listed: &[Listed],
     token: &str,
 ) -> Result<Restored, BackupError> {
-    let listed = checked(name, listed)?;
-    let contents = inspect(path)?;
-    let plan = plan(&contents, &listed, token);
-    let member = plan.members.values().find(|member| member.name == *name);
-    let member = member.expect("a checked list names the replica itself");
-    let identity = Identity {
-        cluster: plan.cluster,
-        node: member.node,
-        incarnation: member.incarnation,
-        name: name.clone(),
-    };
-    let new = NewDirectory::begin(data_dir, &identity)?;
-    let store = new.open().await?;
-    let filled = fill(&store, path, &contents, &plan).await;
-    store.close().await;
-    filled?;
-    new.finish()?;
-    Ok(Restored {
-        cluster: plan.cluster,
-        node: identity.node,
-        contents,
-    })
+    checked(name, listed)?;
+    let backup = LoadedBackup::read(path)?;
+    backup.restore(data_dir, name, listed, token).await
+}
+
+impl LoadedBackup {
+    /// Like [`restore`], for a backup that is in memory.
+    ///
+    /// # Errors
+    /// [`BackupError`]. The data directory is left unchanged.
+    pub async fn restore(
+        &self,
+        data_dir: &Path,
+        name: &MemberName,
+        listed: &[Listed],
+        token: &str,
+    ) -> Result<Restored, BackupError> {
+        let plan = plan(self.contents(), &checked(name, listed)?, token);
+        let member = plan.members.values().find(|member| member.name == *name);
+        let member = member.expect("a checked list names the replica itself");
+        let identity = Identity {
+            cluster: plan.cluster,
+            node: member.node,
+            incarnation: member.incarnation,
+            name: name.clone(),
+        };
+        let new = NewDirectory::begin(data_dir, &identity)?;
+        let store = new.open().await?;
+        let filled = fill(&store, self.image(), self.contents().last, &plan).await;
+        store.close().await;
+        filled?;
+        new.finish()?;
+        Ok(Restored {
+            cluster: plan.cluster,
+            node: identity.node,
+            contents: self.contents().clone(),
+        })
+    }
 }
 
 /// The list as a replica's start would take it, in the order of names.
@@ -89,38 +104,18 @@ fn checked(name: &MemberName, listed: &[Listed]) -> Result<Vec<Listed>, BackupEr
     Ok(config.checked()?.listed)
 }
 
-async fn fill(
-    store: &DiskStore,
-    path: &Path,
-    contents: &BackupContents,
-    plan: &Plan,
-) -> Result<(), BackupError> {
-    let last = contents.last;
+async fn fill(store: &DiskStore, image: &Image, last: Position, plan: &Plan) -> Result<(), BackupError> {
     let membership = Membership::of_voters(plan.members.values().cloned());
     let meta = SnapshotMeta {
         last: Some(last),
         membership_position: Some(last),
         membership: membership.seal(),
     };
-    let (_, mut file) = file::open(path)?;
     let mut writer = store.create_snapshot(meta).await?;
-    loop {
-        let some: Result<Vec<_>, _> = file.by_ref().take(RECORDS_PER_WRITE).collect();
-        let some = some.map_err(|cause| BackupError::File {
-            path: path.to_owned(),
-            cause,
-        })?;
-        if some.is_empty() {
-            break;
-        }
-        writer.write(some).await?;
-    }
-    if file
-        .end()
-        .is_none_or(|end| (end.id.bytes, end.id.crc) != (contents.bytes, contents.crc))
-    {
-        let path = path.to_owned();
-        return Err(BackupError::Changed { path });
+    let mut records = image.snapshot_records().peekable();
+    while records.peek().is_some() {
+        let batch: Vec<_> = records.by_ref().take(RECORDS_PER_WRITE).collect();
+        writer.write(batch).await?;
     }
     writer.finish(None).await?;
     // As of a follower that has voted for the last entry's leader, and has not heard since that it was elected.

@@ -1,0 +1,129 @@
+//! Builds a state from etcd's buckets.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Seek};
+
+use quorate_machine::{Image, KV_ROOT, KvImport};
+use quorate_types::Revision;
+
+use crate::bolt::{Bolt, Bucket};
+use crate::error::{ImportError, damaged};
+use crate::records;
+
+/// What an etcd database contains, besides its state.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The version of the storage format, which etcd records from 3.6 on.
+    pub storage_version: Option<String>,
+    /// The keys that exist at the last revision.
+    pub keys: u64,
+    /// Active alarms. They are not imported.
+    pub alarms: u64,
+    /// The size of the largest key with its value, in any revision.
+    pub largest_put_bytes: usize,
+    /// Leases that keys refer to and that do not exist. etcd keeps such keys forever, so the state has these leases with
+    /// the longest TTL.
+    pub missing_leases: Vec<i64>,
+}
+
+struct Database<R> {
+    bolt: Bolt<R>,
+    buckets: BTreeMap<Vec<u8>, Bucket>,
+}
+
+impl<R: Read + Seek> Database<R> {
+    /// Every bucket is required: a missing `auth` must not turn authentication off.
+    fn walk(
+        &mut self,
+        name: &'static str,
+        visit: impl FnMut(&[u8], &[u8]) -> Result<(), ImportError>,
+    ) -> Result<(), ImportError> {
+        let bucket = self.buckets.remove(name.as_bytes());
+        self.bolt.walk(bucket.ok_or(ImportError::NoBucket(name))?, visit)
+    }
+}
+
+/// Reads all buckets. `progress` is called with the number of key revisions read so far.
+pub(crate) fn read<R: Read + Seek>(
+    mut bolt: Bolt<R>,
+    mut progress: impl FnMut(u64),
+) -> Result<(Image, Summary), ImportError> {
+    let buckets = bolt.buckets()?;
+    let mut database = Database { bolt, buckets };
+    let mut summary = Summary::default();
+
+    let mut compacted = Revision(0);
+    database.walk("meta", |key, value| {
+        match key {
+            // A compaction that was only scheduled may have removed some revisions already.
+            b"scheduledCompactRev" | b"finishedCompactRev" => {
+                compacted = compacted.max(records::revision(value)?.0);
+            }
+            b"storageVersion" => {
+                summary.storage_version = Some(String::from_utf8_lossy(value).chars().take(32).collect());
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+
+    let mut import = KvImport::new(compacted);
+    let mut versions = 0;
+    database.walk("key", |key, record| {
+        let (revision, is_deletion) = records::revision(key)?;
+        import.advance(revision);
+        // `etcdutl snapshot restore --bump-revision` stores an empty record at the new revision.
+        if !record.is_empty() {
+            let (key, row) = records::change(revision, is_deletion, record)?;
+            let bytes = key.len() + row.as_ref().map_or(0, |row| row.value.len());
+            summary.largest_put_bytes = summary.largest_put_bytes.max(bytes);
+            import.change(revision, key, row);
+        }
+        versions += 1;
+        progress(versions);
+        Ok(())
+    })?;
+
+    summary.keys = import.keys();
+
+    database.walk("lease", |key, record| {
+        let (lease, ttl_s) = records::lease(key, record)?;
+        import.lease(lease, ttl_s);
+        Ok(())
+    })?;
+    summary.missing_leases = import.add_missing_leases();
+    read_auth(&mut database, &mut import)?;
+    database.walk("alarm", |_, _| {
+        summary.alarms += 1;
+        Ok(())
+    })?;
+    Ok((import.finish(), summary))
+}
+
+fn read_auth<R: Read + Seek>(database: &mut Database<R>, import: &mut KvImport) -> Result<(), ImportError> {
+    let (mut is_on, mut revision, mut has_root) = (false, 1, false);
+    database.walk("auth", |key, value| {
+        match (key, value) {
+            (b"authEnabled", [flag @ (0 | 1)]) => is_on = *flag == 1,
+            (b"authRevision", _) => revision = records::counter(value)?,
+            _ => return Err(damaged("the authentication settings are invalid")),
+        }
+        Ok(())
+    })?;
+    database.walk("authUsers", |key, record| {
+        let (name, user) = records::user(key, record)?;
+        has_root |= name == KV_ROOT && user.has_role(KV_ROOT);
+        import.user(name, user);
+        Ok(())
+    })?;
+    database.walk("authRoles", |key, record| {
+        let (name, permissions) = records::role(key, record)?;
+        import.role(name, permissions);
+        Ok(())
+    })?;
+    if is_on && !has_root {
+        return Err(damaged("authentication is on, but there is no root user"));
+    }
+    import.auth(is_on, revision);
+    Ok(())
+}

@@ -1,0 +1,143 @@
+//! Reads a snapshot of etcd 3.4 to 3.6 into a state of Quorate: keys with their history, leases, users and roles.
+//!
+//! The state depends only on the file, so replicas that import the same file agree. Members and alarms are not imported.
+
+mod bolt;
+mod buckets;
+mod error;
+mod records;
+
+use std::fs::{File, TryLockError};
+use std::io::{Read, Seek, SeekFrom};
+use std::path::Path;
+
+use quorate_machine::Image;
+use sha2::{Digest, Sha256};
+
+use bolt::Bolt;
+pub use buckets::Summary;
+pub use error::ImportError;
+
+const CHECKSUM_BYTES: u64 = 32;
+/// A database is a multiple of this size, so the remainder shows whether a checksum follows it.
+const SECTOR_BYTES: u64 = 512;
+const HASH_CHUNK_BYTES: u64 = 256 * 1024;
+
+/// Whether the file must end with a valid checksum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Checksum {
+    /// For a file from `etcdctl snapshot save`.
+    Verify,
+    /// For the `member/snap/db` of a stopped etcd. Damage inside a key or a value goes unnoticed.
+    Skip,
+}
+
+/// How far an import is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// Computing the checksum.
+    Hashing {
+        /// Bytes so far.
+        done: u64,
+        /// Bytes in all.
+        total: u64,
+    },
+    /// Reading the keys.
+    Reading {
+        /// Key revisions so far.
+        versions: u64,
+    },
+}
+
+/// A snapshot of etcd, in memory.
+#[derive(Debug)]
+pub struct EtcdSnapshot {
+    /// The state that a new cluster starts with.
+    pub image: Image,
+    /// What else the file contains.
+    pub summary: Summary,
+    /// The size of the file.
+    pub bytes: u64,
+    /// The SHA-256 of the database, without the checksum at the file's end.
+    pub sha256: [u8; 32],
+}
+
+/// Whether the file starts like one of etcd's. False if it cannot be read.
+#[must_use]
+pub fn is_etcd_file(path: &Path) -> bool {
+    let mut start = [0; bolt::MAGIC_END];
+    let read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
+    read.is_ok() && bolt::has_magic(&start)
+}
+
+/// Reads and checks a whole file. Blocks the calling thread, and needs as much memory as the state.
+///
+/// # Errors
+/// [`ImportError`] if the file is unreadable, truncated, damaged or in use.
+pub fn read_file(
+    path: &Path,
+    checksum: Checksum,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<EtcdSnapshot, ImportError> {
+    let file = File::open(path)?;
+    // Other errors mean that the file system has no locks, and then etcd cannot run on it either.
+    if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
+        return Err(ImportError::InUse);
+    }
+    read(file, checksum, progress)
+}
+
+/// Like [`read_file`], from any source.
+///
+/// # Errors
+/// [`ImportError`] if the source is unreadable, truncated or damaged.
+pub fn read(
+    mut file: impl Read + Seek,
+    checksum: Checksum,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<EtcdSnapshot, ImportError> {
+    let bytes = file.seek(SeekFrom::End(0))?;
+    // First, so that a truncated file is reported as such and not as one without a checksum.
+    Bolt::open(&mut file, bytes)?;
+    let has_checksum = bytes % SECTOR_BYTES == CHECKSUM_BYTES;
+    if checksum == Checksum::Verify && !has_checksum {
+        return Err(ImportError::NoChecksum);
+    }
+    let database_bytes = bytes - if has_checksum { CHECKSUM_BYTES } else { 0 };
+    let sha256 = hash(&mut file, database_bytes, progress)?;
+    if checksum == Checksum::Verify {
+        let mut stored = [0; 32];
+        file.read_exact(&mut stored)?;
+        if stored != sha256 {
+            return Err(ImportError::WrongChecksum);
+        }
+    }
+    let bolt = Bolt::open(file, database_bytes)?;
+    let (image, summary) = buckets::read(bolt, |versions| progress(Progress::Reading { versions }))?;
+    Ok(EtcdSnapshot {
+        image,
+        summary,
+        bytes,
+        sha256,
+    })
+}
+
+/// Hashes the first `total` bytes, and leaves the file's position after them.
+fn hash(
+    file: &mut (impl Read + Seek),
+    total: u64,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<[u8; 32], ImportError> {
+    file.rewind()?;
+    let mut hasher = Sha256::new();
+    let mut buffer = vec![0; total.min(HASH_CHUNK_BYTES) as usize];
+    let mut done = 0;
+    while done < total {
+        let chunk = &mut buffer[..(total - done).min(HASH_CHUNK_BYTES) as usize];
+        file.read_exact(chunk)?;
+        hasher.update(&*chunk);
+        done += chunk.len() as u64;
+        progress(Progress::Hashing { done, total });
+    }
+    Ok(hasher.finalize().into())
+}

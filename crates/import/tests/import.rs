@@ -1,0 +1,266 @@
+//! Imports of real snapshots, whole and damaged. `snapshots/record` wrote them.
+
+#![allow(clippy::unwrap_used)]
+
+use std::convert::Infallible;
+use std::io::Cursor;
+
+use bytes::Bytes;
+use quorate_import::{Checksum, EtcdSnapshot, ImportError, read};
+use quorate_machine::{
+    Command, Image, KvAccess, KvAuthChange, KvPasswordKind, KvRange, KvSecret, Machine, Refusal,
+};
+use quorate_types::limits::KV_LEASE_TTL_S_MAX;
+use quorate_types::{Index, Revision};
+
+const ETCD_3_4: &[u8] = include_bytes!("snapshots/etcd-3.4.db");
+const ETCD_3_5: &[u8] = include_bytes!("snapshots/etcd-3.5.db");
+
+fn import(file: &[u8], checksum: Checksum) -> Result<EtcdSnapshot, ImportError> {
+    read(Cursor::new(file), checksum, &mut |_| {})
+}
+
+fn image(file: &[u8]) -> Image {
+    import(file, Checksum::Verify).unwrap().image
+}
+
+/// What a replica starts with.
+fn restarted(image: &Image) -> Machine {
+    image.audit().unwrap();
+    let machine = Machine::restore(image.snapshot_records().map(Ok::<_, Infallible>)).unwrap();
+    assert_eq!(machine.digest(), image.digest());
+    machine
+}
+
+/// The value, create revision, mod revision and version.
+fn get(image: &Image, key: &'static str, revision: u64) -> Result<Option<(Bytes, u64, u64, u64)>, Refusal> {
+    let range = KvRange {
+        key: Bytes::from(key),
+        revision,
+        ..KvRange::default()
+    };
+    let found = image.kv_range(&range)?.rows.into_iter().next();
+    Ok(found.map(|found| {
+        let row = found.row;
+        (
+            row.value.clone(),
+            row.create_revision.0,
+            row.mod_revision.0,
+            row.version,
+        )
+    }))
+}
+
+/// The file with every occurrence of `from` replaced.
+fn patched(file: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
+    let mut patched = file.to_vec();
+    for (at, _) in file
+        .windows(from.len())
+        .enumerate()
+        .filter(|(_, found)| *found == from)
+    {
+        patched[at..at + to.len()].copy_from_slice(to);
+    }
+    assert!(patched != file);
+    patched
+}
+
+#[test]
+fn keys_and_history_carry_over() {
+    for file in [ETCD_3_4, ETCD_3_5] {
+        let snapshot = import(file, Checksum::Verify).unwrap();
+        assert_eq!(
+            (snapshot.summary.keys, snapshot.summary.largest_put_bytes),
+            (104, 6_005)
+        );
+        let image = restarted(&snapshot.image).image();
+        assert_eq!((image.kv_revision().0, image.kv_compacted().0), (11, 6));
+        for (key, revision, want) in [
+            ("old", 6, Some(("second", 2, 3, 2))),
+            ("gone", 6, None),
+            ("edited", 6, Some(("before", 6, 6, 1))),
+            ("edited", 0, Some(("after", 6, 7, 2))),
+            ("many/219", 9, None),
+            ("many/219", 10, Some(("value", 10, 10, 1))),
+            ("many/219", 0, None),
+        ] {
+            let want = want
+                .map(|(value, create, modified, version)| (Bytes::from(value), create, modified, version));
+            assert_eq!(get(&image, key, revision), Ok(want), "{key} at {revision}");
+        }
+        assert_eq!(get(&image, "large", 0).unwrap().unwrap().0, vec![b'x'; 6_000]);
+        assert_eq!(get(&image, "old", 5), Err(Refusal::KvCompacted { floor: 6 }));
+
+        let history: Vec<_> = image.kv_history(Revision(7)).unwrap().collect();
+        let sizes: Vec<_> = history
+            .iter()
+            .map(|set| (set.revision.0, set.changes.len()))
+            .collect();
+        assert_eq!(sizes, [(7, 1), (8, 1), (9, 1), (10, 120), (11, 20)]);
+        assert_eq!(history[0].changes[0].before.as_ref().unwrap().value, "before");
+    }
+}
+
+#[test]
+fn leases_users_and_roles_carry_over() {
+    for file in [ETCD_3_4, ETCD_3_5] {
+        let image = restarted(&image(file)).image();
+        let leases: Vec<_> = image.kv_leases().iter().collect();
+        assert_eq!((leases.len(), leases[0].ttl_s), (1, 600));
+        assert!(image.kv_lease_keys(leases[0].grant.lease).eq(["leased"]));
+
+        let auth = image.kv_auth();
+        assert!(auth.is_on());
+        assert!(
+            auth.users()
+                .map(|(name, _)| name)
+                .eq(["alice", "certified", "root"])
+        );
+        let (alice, certified) = (auth.user("alice").unwrap(), auth.user("certified").unwrap());
+        let password = alice.password.as_ref().unwrap();
+        assert_eq!((password.kind, password.rounds), (KvPasswordKind::Bcrypt, 4));
+        assert_eq!(alice.roles, ["reader"]);
+        assert!(certified.no_password && certified.password.is_none());
+        let permissions = auth.role("reader").unwrap().iter();
+        let permissions: Vec<_> = permissions
+            .map(|one| (one.access, &one.key[..], &one.range_end[..]))
+            .collect();
+        let want: [(_, &[u8], &[u8]); 2] = [
+            (KvAccess::ReadWrite, b"edited", b""),
+            (KvAccess::Read, b"many/", b"many0"),
+        ];
+        assert_eq!(permissions, want);
+    }
+}
+
+#[test]
+fn the_same_file_gives_the_same_state() {
+    assert_eq!(image(ETCD_3_5).digest(), image(ETCD_3_5).digest());
+    assert_ne!(image(ETCD_3_5).digest(), image(ETCD_3_4).digest());
+}
+
+#[test]
+fn the_token_secret_is_not_in_the_file_and_is_set_once() {
+    let mut machine = restarted(&image(ETCD_3_5));
+    assert_eq!(machine.image().kv_auth().secret(), None);
+    let secret = |byte| KvSecret(Bytes::from(vec![byte; 32]));
+    for (index, byte) in [(2, 1), (3, 2)] {
+        let command = Command::KvAuth(KvAuthChange::InitSecret { secret: secret(byte) });
+        let applied = machine.apply(Index(index), &command.encode(0, None)).unwrap();
+        assert!(applied.outcome.is_ok());
+        assert_eq!(machine.image().kv_auth().secret(), Some(&secret(1)));
+    }
+}
+
+#[test]
+fn a_bump_compacts_everything_and_keeps_the_rest() {
+    let before = image(ETCD_3_5);
+    assert!(before.clone().with_bumped_revisions(u64::MAX).is_none());
+    assert!(
+        before
+            .clone()
+            .with_bumped_revisions(i64::MAX.cast_unsigned() - 20)
+            .is_none()
+    );
+    let after = restarted(&before.clone().with_bumped_revisions(1_000).unwrap()).image();
+    assert_eq!((after.kv_revision().0, after.kv_compacted().0), (1_011, 1_011));
+    assert_eq!(get(&after, "edited", 0), get(&before, "edited", 0));
+    assert!(after.kv_history(Revision(12)).is_err());
+    assert!(after.kv_leases().iter().eq(before.kv_leases().iter()));
+    assert!(after.kv_auth().users().eq(before.kv_auth().users()));
+    assert_eq!(after.revision().0, before.revision().0 + 1_000);
+    assert!(after.history(before.revision().next()).is_err());
+    assert!(after.describe_database("").is_ok());
+}
+
+#[test]
+fn a_file_without_a_checksum_needs_the_flag() {
+    let database = &ETCD_3_5[..ETCD_3_5.len() - 32];
+    assert!(matches!(
+        import(database, Checksum::Verify),
+        Err(ImportError::NoChecksum)
+    ));
+    let (unchecked, checked) = (
+        import(database, Checksum::Skip),
+        import(ETCD_3_5, Checksum::Verify),
+    );
+    let identity = |snapshot: EtcdSnapshot| (snapshot.image.digest(), snapshot.sha256);
+    assert_eq!(identity(unchecked.unwrap()), identity(checked.unwrap()));
+}
+
+#[test]
+fn a_key_whose_lease_is_missing_is_kept() {
+    let lease = image(ETCD_3_5).kv_leases().iter().next().unwrap().grant.lease;
+    // The end of the key's record: its value, and the field with its lease.
+    let record = |lease: i64| {
+        let mut record = b"yes".to_vec();
+        prost::encoding::int64::encode(6, &lease, &mut record);
+        record
+    };
+    let file = patched(ETCD_3_5, &record(lease), &record(lease ^ 1));
+    let snapshot = import(&file, Checksum::Skip).unwrap();
+    assert_eq!(snapshot.summary.missing_leases, [lease ^ 1]);
+    let image = restarted(&snapshot.image).image();
+    assert_eq!(image.kv_lease(lease ^ 1).unwrap().ttl_s, KV_LEASE_TTL_S_MAX);
+    assert!(image.kv_lease_keys(lease ^ 1).eq(["leased"]));
+}
+
+#[test]
+fn what_would_open_or_lock_the_cluster_is_rejected() {
+    for (from, to, want) in [
+        ("$2a$04$", "$2a$15$", "\"alice\" has bcrypt cost 15"),
+        ("authUsers", "authUsert", "no bucket `authUsers`"),
+        ("authEnabled", "authEnablee", "authentication settings"),
+        ("authEnabled\x01", "authEnabled\x02", "authentication settings"),
+        ("root", "roou", "no root user"),
+    ] {
+        let file = patched(ETCD_3_5, from.as_bytes(), to.as_bytes());
+        let error = import(&file, Checksum::Skip).unwrap_err().to_string();
+        assert!(error.contains(want), "{to:?}: {error}");
+    }
+}
+
+#[test]
+fn a_truncated_file_is_rejected_even_without_the_checksum() {
+    for length in (0..ETCD_3_5.len() - 32).step_by(509).chain([4_096 + 32]) {
+        for checksum in [Checksum::Verify, Checksum::Skip] {
+            let result = import(&ETCD_3_5[..length], checksum);
+            assert!(matches!(result, Err(ImportError::Truncated { .. })), "{length}");
+        }
+    }
+}
+
+/// Without the checksum, damage to a value or to a free page goes unnoticed. The state must still be one that a replica can run.
+#[test]
+fn a_changed_byte_is_rejected_or_gives_a_usable_state() {
+    let is_page_header = |at: &usize| at % 4_096 < 32;
+    let positions = (0..ETCD_3_5.len()).filter(|at| is_page_header(at) || at % 131 == 0);
+    let (mut rejected, mut accepted) = (0, 0);
+    for at in positions {
+        let mut file = ETCD_3_5.to_vec();
+        file[at] ^= 1 << (at % 8);
+        assert!(import(&file, Checksum::Verify).is_err(), "byte {at}");
+        match import(&file, Checksum::Skip) {
+            Ok(snapshot) => {
+                restarted(&snapshot.image);
+                accepted += 1;
+            }
+            Err(error) => {
+                assert!(!error.to_string().contains('\n'), "byte {at}: {error}");
+                rejected += 1;
+            }
+        }
+    }
+    assert!(rejected > 100 && accepted > 100, "{rejected} and {accepted}");
+}
+
+#[test]
+fn a_cycle_of_pages_is_rejected() {
+    let mut file = ETCD_3_5.to_vec();
+    for page in file.chunks_exact_mut(4_096).filter(|page| page[8..10] == [1, 0]) {
+        // A branch page's first child becomes the page itself.
+        page.copy_within(..8, 24);
+    }
+    let error = import(&file, Checksum::Skip).unwrap_err().to_string();
+    assert!(error.contains("is used twice"), "{error}");
+}

@@ -1,0 +1,80 @@
+//! A state in memory that is about to be restored.
+
+use std::path::Path;
+
+use quorate_machine::Image;
+use quorate_types::{ClusterId, Index, NodeId, Position, Term};
+
+use super::{BackupContents, BackupError, file};
+
+/// A verified backup in memory, or a state imported from etcd.
+#[derive(Debug, Clone)]
+pub struct LoadedBackup {
+    contents: BackupContents,
+    image: Image,
+}
+
+impl LoadedBackup {
+    /// Reads and verifies a backup. Blocks the calling thread.
+    ///
+    /// # Errors
+    /// [`BackupError`] if the file cannot be restored.
+    pub fn read(path: &Path) -> Result<Self, BackupError> {
+        let (contents, image) = file::read(path)?;
+        Ok(Self { contents, image })
+    }
+
+    /// Wraps a state that was imported from the file with this SHA-256. Different files give different cluster ids.
+    #[must_use]
+    pub fn imported(image: Image, sha256: &[u8; 32]) -> Self {
+        let contents = BackupContents {
+            format: 0,
+            cluster: ClusterId(u128::from_be_bytes(std::array::from_fn(|at| sha256[at]))),
+            release: "etcd".to_owned(),
+            members: Vec::new(),
+            last: Position {
+                term: Term(1),
+                leader: NodeId(1),
+                index: image.position().unwrap_or(Index(0)),
+            },
+            revision: image.revision(),
+            log_time: image.log_time(),
+            feature_level: image.feature_level(),
+            digest: image.digest(),
+            content_digest: image.content_digest(),
+            counts: image.counts(),
+            bytes: 0,
+            crc: 0,
+        };
+        Self { contents, image }
+    }
+
+    /// Adds `amount` to the revisions and compacts the history there, so that watchers of the old cluster get an error
+    /// instead of missing writes. Different amounts give different cluster ids.
+    ///
+    /// Returns `None` if a revision would become too large.
+    #[must_use]
+    pub fn with_bumped_revisions(self, amount: u64) -> Option<Self> {
+        let image = self.image.with_bumped_revisions(amount)?;
+        let contents = BackupContents {
+            revision: image.revision(),
+            digest: image.digest(),
+            content_digest: image.content_digest(),
+            counts: image.counts(),
+            ..self.contents
+        };
+        Some(Self { contents, image })
+    }
+
+    /// A summary of the state.
+    #[must_use]
+    pub fn contents(&self) -> &BackupContents {
+        &self.contents
+    }
+
+    /// The state.
+    #[must_use]
+    pub fn image(&self) -> &Image {
+        &self.image
+    }
+}

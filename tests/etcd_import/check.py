@@ -1,0 +1,254 @@
+"""Saves snapshots of real etcd servers, restores them into Quorate, and compares the two.
+
+    check.py QUORATE ETCD_BIN [OTHER_ETCD_BIN...]
+
+Each ETCD_BIN is a directory with `etcd`. The first also has the `etcdctl` that is used throughout, and is the one
+whose snapshot is grown to measure how the import scales.
+"""
+
+import base64
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from pathlib import Path
+
+QUORATE, *ETCD_BINS = sys.argv[1:]
+KEYS = int(os.environ.get("QUORATE_IMPORT_KEYS", "100000"))
+SCALE = 10
+# Linear growth gives 1 and quadratic growth 10. Ordered maps and cache misses add a little.
+CPU_PER_KEY_GROWTH_MAX = 2.5
+BATCH = KEYS // 20
+TIMEOUT_S = 300
+ROOT, READER = "root:root-secret", "reader:" + "long-" * 14
+
+
+def free_ports(count):
+    with contextlib.ExitStack() as stack:
+        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+
+
+@contextlib.contextmanager
+def running(command, **options):
+    with subprocess.Popen(command, **options) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+class Server:
+    """An endpoint of etcd or of Quorate."""
+
+    def __init__(self, port, user=None):
+        self.port, self.user = port, user
+
+    def command(self, *arguments, user=None):
+        login = ["--user", user or self.user] if user or self.user else []
+        timeouts = [f"--dial-timeout={TIMEOUT_S}s", f"--command-timeout={TIMEOUT_S}s"]
+        return [f"{ETCD_BINS[0]}/etcdctl", f"--endpoints=127.0.0.1:{self.port}", *timeouts, *login, *map(str, arguments)]
+
+    def attempt(self, *arguments, user=None):
+        return subprocess.run(self.command(*arguments, user=user), capture_output=True, text=True, check=False)
+
+    def run(self, *arguments, user=None):
+        result = self.attempt(*arguments, user=user)
+        assert result.returncode == 0, f"{arguments}: {result.stderr}"
+        return result.stdout
+
+    def json(self, *arguments):
+        return json.loads(self.run(*arguments, "--write-out=json"))
+
+    def fails(self, message, *arguments, user=None):
+        result = self.attempt(*arguments, user=user)
+        assert result.returncode != 0 and message in result.stderr, f"{arguments}: {result}"
+
+    def revision(self):
+        return self.json("get", "none")["header"]["revision"]
+
+    def wait_until_serving(self, process):
+        deadline = time.monotonic() + TIMEOUT_S
+        while self.attempt("get", "none").returncode != 0:
+            assert process.poll() is None and time.monotonic() < deadline, "the server did not start"
+            time.sleep(0.2)
+
+    def put_all(self, numbers, value, lease=0):
+        """Writes through etcd's JSON gateway, in large transactions."""
+        for start in range(0, len(numbers), BATCH):
+            puts = [{"key": encode(key(n)), "value": encode(f"{value}-{n:040}"), "lease": lease} for n in numbers[start:start + BATCH]]
+            body = json.dumps({"success": [{"request_put": put} for put in puts]}).encode()
+            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            opener.open(f"http://127.0.0.1:{self.port}/v3/kv/txn", body, timeout=TIMEOUT_S).close()
+
+    def events(self, start, end):
+        """The events of a watch from `start`, until one of revision `end` has arrived."""
+        command = self.command("watch", "", "--prefix", "--prev-kv", f"--rev={start}", "--write-out=json")
+        events = []
+        with running(command, stdout=subprocess.PIPE) as watcher:
+            timeout = threading.Timer(TIMEOUT_S, watcher.kill)
+            timeout.daemon = True
+            timeout.start()
+            for line in watcher.stdout:
+                events += json.loads(line)["Events"] or []
+                if events and events[-1]["kv"]["mod_revision"] >= end:
+                    timeout.cancel()
+                    return events
+        raise AssertionError(f"the watch ended before revision {end}")
+
+
+def encode(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+def key(number):
+    """Keys are scattered, so that the order of revisions is not the order of keys."""
+    return f"key/{number * 2654435761 % 2**32:08x}"
+
+
+@contextlib.contextmanager
+def etcd(directory, work):
+    port, peer_port = free_ports(2)
+    client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
+    command = [
+        f"{directory}/etcd", f"--data-dir={work}/etcd", f"--max-txn-ops={BATCH}", f"--initial-cluster=default={peer}",
+        f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
+        f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
+    ]
+    with open(work / "etcd.log", "w") as log, running(command, stderr=log) as process:
+        server = Server(port)
+        server.wait_until_serving(process)
+        yield server
+
+
+def restore(snapshot, data_dir, name, replicas, *flags):
+    """Returns the command's result and its CPU time in seconds."""
+    command = [QUORATE, "snapshot", "restore", snapshot, f"--data-dir={data_dir}", f"--name={name}", f"--replicas={replicas}"]
+    before = os.times()
+    result = subprocess.run([*command, "--output=json", *flags], stdout=subprocess.PIPE, check=True)
+    after = os.times()
+    cpu_s = after.children_user + after.children_system - before.children_user - before.children_system
+    return json.loads(result.stdout), cpu_s
+
+
+@contextlib.contextmanager
+def quorate(snapshot, work, names, *flags, user=None):
+    """Restores and starts a cluster, and yields its replicas."""
+    free = iter(free_ports(3 * len(names)))
+    ports = {name: (next(free), next(free), next(free)) for name in names}
+    replicas = ",".join(f"{name}=127.0.0.1:{client}/{peer}/{liveness}" for name, (client, peer, liveness) in ports.items())
+    results = [restore(snapshot, work / name, name, replicas, *flags)[0] for name in names]
+    assert len({(result["cluster_id"], result["state_digest"]) for result in results}) == 1, results
+    with contextlib.ExitStack() as stack:
+        log = stack.enter_context(open(work / "quorate.log", "a"))
+        serve = [QUORATE, "serve", f"--replicas={replicas}"]
+        processes = [stack.enter_context(running([*serve, f"--name={name}", f"--data-dir={work / name}"], stderr=log)) for name in names]
+        servers = [Server(ports[name][0], user) for name in names]
+        for server, process in zip(servers, processes, strict=True):
+            server.wait_until_serving(process)
+        yield servers
+
+
+def fill(source):
+    """Returns the compacted revision and the ids of the leases."""
+    source.put_all(range(KEYS), "first")
+    source.put_all(range(0, KEYS, 10), "second")
+    source.run("del", "key/00", "--prefix")
+    source.run("put", "compacted", "here")
+    compacted = source.revision()
+    source.run("compact", compacted, "--physical")
+    source.put_all(range(0, KEYS, 5), "third")
+    source.run("del", "key/1", "--prefix")
+    source.put_all(range(0, KEYS, 7), "fourth")
+    leases = [source.json("lease", "grant", ttl)["ID"] for ttl in (3600, 7200, 9000)]
+    for number, lease in enumerate(leases):
+        source.put_all(range(KEYS + number, KEYS + KEYS // 10, 3), "leased", lease)
+    source.run("lease", "revoke", f"{leases.pop():x}")
+    source.run("role", "add", "reader")
+    source.run("role", "grant-permission", "reader", "read", "key/", "--prefix")
+    for user in (ROOT, READER):
+        source.run("user", "add", user)
+        name = user.partition(":")[0]
+        source.run("user", "grant-role", name, name)
+    source.run("auth", "enable")
+    source.user = ROOT
+    return compacted, leases
+
+
+def all_keys(server, revision):
+    return server.json("get", "", "--prefix", f"--rev={revision}")["kvs"]
+
+
+def compare(directory, work):
+    snapshot = work / "etcd.db"
+    with etcd(directory, work) as source:
+        compacted, leases = fill(source)
+        last = source.revision()
+        source.run("snapshot", "save", snapshot)
+        with quorate(snapshot, work, "abc", user=ROOT) as replicas:
+            first = replicas[0]
+            assert first.revision() == last
+            for turn, revision in enumerate((compacted, compacted + 2, (compacted + last) // 2, last - 1, last)):
+                keys = all_keys(source, revision)
+                assert len(keys) > KEYS * 0.9 and all_keys(replicas[turn % 3], revision) == keys, f"keys at {revision}"
+            assert len(keys) >= KEYS
+            first.fails("compacted", "get", "compacted", f"--rev={compacted - 1}")
+
+            for lease in leases:
+                ours, theirs = (server.json("lease", "timetolive", f"{lease:x}", "--keys") for server in (first, source))
+                assert (ours["granted-ttl"], sorted(ours["keys"])) == (theirs["granted-ttl"], sorted(theirs["keys"]))
+            for arguments in (("user", "list"), ("user", "get", "reader"), ("role", "get", "reader")):
+                assert first.run(*arguments) == source.run(*arguments), arguments
+            for replica in replicas:
+                assert replica.run("get", key(1), user=READER) == source.run("get", key(1))
+            first.fails("permission denied", "put", key(1), "x", user=READER)
+            first.fails("authentication failed", "get", key(1), user="root:wrong")
+            Server(first.port).fails("user name is empty", "get", key(1))
+
+            for server in (source, first):
+                server.run("lease", "revoke", f"{leases[0]:x}")
+                server.run("put", "after", "the move")
+            events = source.events(compacted + 1, last + 2)
+            assert len(events) > KEYS // 3 and replicas[1].events(compacted + 1, last + 2) == events
+        final = all_keys(source, last + 2)
+
+    bump = ("--skip-hash-check", "--bump-revision=1000", "--mark-compacted")
+    with quorate(work / "etcd/member/snap/db", work, "d", *bump, user=ROOT) as (replica,):
+        assert replica.revision() == last + 1002 and all_keys(replica, 0) == final
+        replica.fails("compacted", "watch", "after", f"--rev={last + 3}")
+    print(f"{len(keys)} keys at 5 revisions, {len(events)} events, leases and users are the same")
+
+
+def scale(directory, work):
+    cpu_s = []
+    with etcd(directory, work) as source:
+        for start, end in ((0, KEYS), (KEYS, KEYS * SCALE)):
+            source.put_all(range(start, end), "value")
+            source.run("snapshot", "save", work / f"{end}.db")
+    for count in (KEYS, KEYS * SCALE):
+        cpu_s.append(restore(work / f"{count}.db", work / str(count), "a", "a=127.0.0.1")[1])
+        print(f"{count} keys: {cpu_s[-1]:.2f} s of CPU")
+    growth = cpu_s[1] / cpu_s[0] / SCALE
+    assert growth <= CPU_PER_KEY_GROWTH_MAX, f"the CPU time per key grew {growth:.1f} times"
+
+
+def main():
+    for check, directory in [*((compare, directory) for directory in ETCD_BINS), (scale, ETCD_BINS[0])]:
+        version = subprocess.check_output([f"{directory}/etcd", "--version"], text=True).splitlines()[0]
+        print(f"{check.__name__}: {version}", flush=True)
+        with tempfile.TemporaryDirectory() as work:
+            try:
+                check(directory, Path(work))
+            except Exception:
+                for log in Path(work).glob("*.log"):
+                    print(f"--- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
+                raise
+
+
+if __name__ == "__main__":
+    main()
