@@ -22,6 +22,7 @@ pub(super) struct Member {
     pub(super) cluster: Cluster,
     pub(super) client_tls: Option<ClientPortTls>,
     pub(super) peer_tls: Option<TlsFiles>,
+    pub(super) is_certificate_user: bool,
     /// To be logged once logging has started.
     pub(super) warnings: Vec<String>,
 }
@@ -66,6 +67,7 @@ impl Member {
         Ok(Self {
             client_tls: tls::clients(&given, &cluster, &mut warnings)?,
             peer_tls: tls::peers(&given, &cluster)?,
+            is_certificate_user: given.is_on("client-cert-auth"),
             name,
             settings,
             cluster,
@@ -89,6 +91,9 @@ impl Member {
         }
         if let Some(tls) = &self.client_tls {
             builder = builder.client_tls(tls.clone());
+        }
+        if self.is_certificate_user {
+            builder = builder.client_cert_user(true);
         }
         if let Some(files) = &self.peer_tls {
             builder = builder.peer_tls(files.clone());

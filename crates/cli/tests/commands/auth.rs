@@ -8,8 +8,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::house::{House, PATIENCE, run};
 
-async fn enable_auth(house: &House) {
-    let address = format!("http://{}", house.cluster.seeds()[0]);
+pub(crate) async fn enable_auth(address: &str) {
+    let address = format!("http://{address}");
     let mut auth = AuthClient::connect(address).await.unwrap();
     let add = AuthUserAddRequest {
         name: "root".to_owned(),
@@ -28,7 +28,7 @@ async fn enable_auth(house: &House) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
     let house = House::of(1).await;
-    enable_auth(&house).await;
+    enable_auth(&house.cluster.seeds()[0]).await;
     let directory = tempfile::tempdir().unwrap();
     let (backup, file) = (directory.path().join("b.snap"), directory.path().join("password"));
     std::fs::write(&file, "se:cret\r\n").unwrap();
@@ -61,7 +61,7 @@ async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
 async fn the_status_and_the_log_warn_of_what_authentication_leaves_open() {
     let house = House::of(1).await;
     assert!(!house.works(&["status"]).contains("authentication is on"));
-    enable_auth(&house).await;
+    enable_auth(&house.cluster.seeds()[0]).await;
     let warns = |text: &str| text.contains("require_login") && text.contains("tls_cert");
     let status = house.json(&["status"]).to_string();
     assert!(warns(&status), "{status}");
@@ -77,7 +77,7 @@ async fn the_status_and_the_log_warn_of_what_authentication_leaves_open() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_replica_waits_until_root_runs_the_command_that_it_logs() {
     let mut house = House::of(1).await;
-    enable_auth(&house).await;
+    enable_auth(&house.cluster.seeds()[0]).await;
     let log = house.cluster.add().unwrap().log_path();
     let logged = async {
         loop {
@@ -103,7 +103,7 @@ async fn a_new_replica_waits_until_root_runs_the_command_that_it_logs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn root_lists_and_withdraws_a_member_that_has_not_started() {
     let house = House::of(1).await;
-    enable_auth(&house).await;
+    enable_auth(&house.cluster.seeds()[0]).await;
     let client = quorate_client::Client::builder(house.cluster.seeds())
         .credentials(quorate_client::Credentials::new("root", "se:cret"))
         .deadline(PATIENCE)

@@ -15,6 +15,7 @@ use quorate_testkit::certificates::{Authority, Paths, Wanted};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::auth::enable_auth;
 use crate::house::{PATIENCE, Said, quorate, run};
 
 /// A working directory with a link `etcd` to the binary.
@@ -300,7 +301,11 @@ async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
         ..Wanted::LOOPBACK
     };
     host.certificate("server", &server_only);
-    host.certificate("client", &Wanted::LOOPBACK);
+    let root = Wanted {
+        name: "root",
+        ..Wanted::LOOPBACK
+    };
+    host.certificate("client", &root);
     host.certificate("peers", &Wanted::LOOPBACK);
     let peer_tls =
         "--peer-cert-file peers/cert.pem --peer-key-file peers/key.pem --peer-trusted-ca-file peers/ca.pem";
@@ -323,6 +328,17 @@ async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
         for unknown in ["", "--tls-ca server/ca.pem", with("peers").as_str()] {
             status(&format!("{unknown} --deadline-ms 500")).assert_failed(3, &[unknown]);
         }
+
+        // A backup needs root, which the certificate names.
+        enable_auth(&format!("127.0.0.1:{plain}")).await;
+        let save = |port: u16, flags: &str| {
+            host.quorate(&format!(
+                "snapshot save b.snap --force --seeds 127.0.0.1:{port} --deadline-ms 60000 {flags}"
+            ))
+        };
+        assert!(save(plain, "").err.contains("needs a login"));
+        let saved = save(secure, &with("client"));
+        assert_eq!(saved.code, Some(0), "{saved:?}");
     }
 }
 
