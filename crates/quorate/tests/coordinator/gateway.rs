@@ -230,9 +230,9 @@ async fn a_follower_counts_its_calls() {
     let kv = |method| format!(r#"grpc_method="{method}",grpc_service="etcdserverpb.KV",grpc_type="unary""#);
     let handled = |code, labels: &str| format!(r#"grpc_server_handled_total{{grpc_code="{code}",{labels}}}"#);
     let watch = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
-    let page = until("the closed watch is counted", || async {
+    let page = until("the watch ends with its connection", || async {
         let page = get(address, "/metrics").await.body;
-        (sample(&page, &handled("Canceled", watch)) > 0.0).then_some(page)
+        (sample(&page, &handled("Aborted", watch)) > 0.0).then_some(page)
     })
     .await;
     let exact = [

@@ -45,11 +45,8 @@ impl Requests {
             if end.is_some() {
                 break;
             }
-            match self.body.next().await {
-                Some(Ok(chunk)) => self.chunk = chunk,
-                Some(Err(error)) => {
-                    return Err(Status::cancelled(format!("cannot read the request: {error}")));
-                }
+            match self.read().await? {
+                Some(chunk) => self.chunk = chunk,
                 None if json.is_empty() => return Ok(None),
                 None => break,
             }
@@ -61,8 +58,14 @@ impl Requests {
     pub(super) async fn only(mut self) -> Result<Bytes, Status> {
         let request = self.next().await?;
         // An HTTP/1 connection can be reused only if the body is read to its end.
-        while let Some(Ok(_)) = self.body.next().await {}
+        while self.read().await?.is_some() {}
         request.map_or_else(|| encode(&self.descriptor, b"{}"), Ok)
+    }
+
+    async fn read(&mut self) -> Result<Option<Bytes>, Status> {
+        // Not `Cancelled`: tonic takes that for the normal end of the requests, and a watch would outlive its client.
+        let broken = |error| Status::aborted(format!("cannot read the request: {error}"));
+        self.body.next().await.transpose().map_err(broken)
     }
 }
 
