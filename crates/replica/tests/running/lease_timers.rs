@@ -132,7 +132,21 @@ fn a_holder_that_leaves_a_silent_replica_keeps_its_lease_and_loses_the_extension
             cluster.cut_off(silent);
             sleep(Duration::from_secs(31)).await;
             assert!(cluster.renew_at(1).await);
-            assert_expires("moved", 10..=10, async || cluster.has_lease().await, async || {}).await;
+            assert_expires("moved", 10..=11, async || cluster.has_lease().await, async || {}).await;
+        });
+    }
+}
+
+#[test]
+fn a_single_renewal_elsewhere_neither_ends_nor_repeats_the_extension() {
+    for silent in [0, 2] {
+        paused::run(async {
+            let cluster = Cluster::start(GRACE).await;
+            assert!(cluster.renew_at(silent).await);
+            cluster.cut_off(silent);
+            sleep(TTL).await;
+            assert!(cluster.renew_at(1).await);
+            assert_expires("stuck", 29..=32, async || cluster.has_lease().await, async || {}).await;
         });
     }
 }

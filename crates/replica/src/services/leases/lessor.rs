@@ -106,16 +106,15 @@ impl Running {
 
     /// Until when a lease that is due lives on, because its holder may be unable to renew it.
     fn extended_until(&self, lease: Leased, silent: &[NodeId]) -> Option<Duration> {
-        let ttl_ends = self.clocks.ttl_ends(lease)?;
         match lease {
             Leased::Session(_) => {
-                let latest = ttl_ends + self.back_within * CROWDED + CROWD_WAIT_MAX;
+                let latest = self.clocks.ttl_ends(lease)? + self.back_within * CROWDED + CROWD_WAIT_MAX;
                 Some(self.crowded_until.min(latest))
             }
             Leased::Kv(grant) => {
                 let is_orphan = self.guard.as_ref()?.is_orphan(grant);
-                let waits = !is_orphan && self.clocks.may_be_kept_at(lease, silent);
-                waits.then_some(ttl_ends + SILENT_REPLICA_EXTENSION)
+                let ttl_ends = self.clocks.ttl_ends_via(lease, silent)?;
+                (!is_orphan).then_some(ttl_ends + SILENT_REPLICA_EXTENSION)
             }
         }
     }
@@ -148,8 +147,8 @@ impl Running {
             }
             None => {}
         }
-        if question.asked == Asked::Renew {
-            self.clocks.set_via(of, via);
+        if let (Asked::Renew, Some(follower)) = (question.asked, via) {
+            self.clocks.renewed_via(of, follower);
         }
         match self.clocks.left(of, now) {
             None => LeaseStatus::Expiring,

@@ -34,7 +34,7 @@ pub(crate) struct LeaseTimers {
     awaited: BTreeSet<Leased>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Clock {
     ttl: Duration,
     /// When the TTL runs out.
@@ -45,8 +45,10 @@ struct Clock {
     renewed_at: Duration,
     /// Its expiry was proposed.
     expiring: bool,
-    /// The follower that forwarded the newest renewal.
-    via: Option<NodeId>,
+    /// For each follower, `ttl_ends` after the last renewal that it forwarded.
+    ends_via: Vec<(NodeId, Duration)>,
+    /// For a lease from an earlier term, `ttl_ends` before any renewal in this one.
+    inherited_ends: Option<Duration>,
 }
 
 impl LeaseTimers {
@@ -59,7 +61,8 @@ impl LeaseTimers {
             expires_at: now + ttl,
             renewed_at: Duration::ZERO,
             expiring: false,
-            via: None,
+            ends_via: Vec::new(),
+            inherited_ends: None,
         };
         self.due.insert((clock.expires_at, lease));
         self.clocks.insert(lease, clock);
@@ -69,6 +72,9 @@ impl LeaseTimers {
     pub(crate) fn start_awaited(&mut self, lease: Leased, ttl: Duration, now: Duration) {
         self.start(lease, ttl, now);
         self.awaited.insert(lease);
+        if let Some(clock) = self.clocks.get_mut(&lease) {
+            clock.inherited_ends = Some(clock.ttl_ends);
+        }
     }
 
     /// Whether the lease is from an earlier term and has not been renewed in this one.
@@ -99,6 +105,7 @@ impl LeaseTimers {
         {
             let ends = (since + clock.ttl).saturating_sub(idle);
             clock.ttl_ends = clock.ttl_ends.min(ends);
+            clock.inherited_ends = Some(clock.ttl_ends);
             self.suspect(lease, ends, Duration::ZERO);
         }
     }
@@ -108,19 +115,21 @@ impl LeaseTimers {
         Some(self.clocks.get(&lease)?.ttl_ends)
     }
 
-    /// Records which follower forwarded the newest renewal, or `None` for the leader's own client.
-    pub(crate) fn set_via(&mut self, lease: Leased, via: Option<NodeId>) {
+    /// Records that `follower` forwarded the newest renewal.
+    pub(crate) fn renewed_via(&mut self, lease: Leased, follower: NodeId) {
         if let Some(clock) = self.clocks.get_mut(&lease) {
-            clock.via = via;
+            clock.ends_via.retain(|(node, _)| *node != follower);
+            clock.ends_via.push((follower, clock.ttl_ends));
         }
     }
 
-    /// Whether the holder may be connected to one of `replicas`. That of an awaited lease may be anywhere.
-    pub(crate) fn may_be_kept_at(&self, lease: Leased, replicas: &[NodeId]) -> bool {
-        let via = self.clocks.get(&lease).and_then(|clock| clock.via);
-        replicas
-            .iter()
-            .any(|replica| self.is_awaited(lease) || via == Some(*replica))
+    /// When the TTL of the last renewal that may have come through one of `replicas` runs out. Later renewals elsewhere
+    /// do not show that the holder has left: Milvus renews by single calls while its stream is stuck.
+    pub(crate) fn ttl_ends_via(&self, lease: Leased, replicas: &[NodeId]) -> Option<Duration> {
+        let clock = self.clocks.get(&lease)?;
+        let known = clock.ends_via.iter().filter(|(node, _)| replicas.contains(node));
+        let unknown = clock.inherited_ends.filter(|_| !replicas.is_empty());
+        known.map(|(_, ends)| *ends).chain(unknown).max()
     }
 
     /// Starts the clock of a lease that may be known already, and then goes on as it does.
