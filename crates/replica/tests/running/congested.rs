@@ -65,13 +65,13 @@ fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
             // Long enough for the leader's lease to depend on heartbeats alone.
             sleep(Duration::from_secs(2)).await;
         }
-        assert!(begun.elapsed() > transfer / 2, "the link was not slow");
-        follower.read_anywhere(soon()).await.unwrap();
         assert_eq!(
             replicas[1].leadership().borrow().term,
             term,
             "there was an election"
         );
+        assert!(begun.elapsed() > transfer / 2, "the link was not slow");
+        follower.read_anywhere(soon()).await.unwrap();
         store.snapshot().is_some()
     })
 }

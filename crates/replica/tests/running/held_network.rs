@@ -14,6 +14,8 @@ use tokio::time::{Instant, sleep_until};
 const BUFFER_BYTES: usize = 64 * 1024;
 /// A write up to this size does not keep its connection from queueing the next one on a limited link.
 const SMALL_BYTES: usize = 4 * 1024;
+/// TCP's initial congestion window. On a limited link it doubles with each round trip, up to [`BUFFER_BYTES`].
+const INITIAL_WINDOW_BYTES: usize = 14_600;
 
 /// One direction of the connections that one host opened to another.
 #[derive(Debug, Clone, Copy)]
@@ -117,8 +119,9 @@ async fn deliver(
     let (queue, mut queued) = mpsc::channel::<(Option<Instant>, Vec<u8>)>(16);
     let send = async move {
         let mut buffer = vec![0; BUFFER_BYTES];
+        let mut window = INITIAL_WINDOW_BYTES;
         loop {
-            let length = from.read(&mut buffer).await?;
+            let length = from.read(&mut buffer[..window]).await?;
             let is_open = is_held.wait_for(|is_held| !is_held(flow)).await.is_ok();
             if length == 0 || !is_open {
                 return io::Result::Ok(());
@@ -134,6 +137,7 @@ async fn deliver(
                 .map_err(io::Error::other)?;
             if let Some(arrival) = arrival.filter(|_| length > SMALL_BYTES) {
                 sleep_until(arrival).await;
+                window = BUFFER_BYTES.min(2 * window);
             }
         }
     };
