@@ -14,6 +14,8 @@ const CLOCK_BEHIND_MS: i64 = 10_000;
 
 /// The first of the numbers that stand for a liveness link.
 const LINKS: u32 = 67;
+/// The first of those that stand for a congested link.
+const CONGESTION: u32 = 58;
 
 impl Faults {
     pub(super) fn break_something(&mut self, sim: &mut turmoil::Sim<'_>, now: Duration) {
@@ -34,6 +36,8 @@ impl Faults {
         let may_go_down = !is_down && (down == 0 || self.rng.random_range(0..5) == 0);
         let roll = match self.victims.spares_leaders {
             true => LINKS,
+            // Every such run has one.
+            false if self.victims.is_bulky && self.injected.is_empty() => CONGESTION,
             false => self.rng.random_range(0..100),
         };
         let (what, broken) = match roll {
@@ -76,7 +80,7 @@ impl Faults {
                 }
                 (self.cut_something(sim, host), Broken::Cut)
             }
-            58..=64 if !spares_network && self.victims.is_bulky => {
+            CONGESTION..=64 if !spares_network && self.victims.is_bulky => {
                 self.victims
                     .rules
                     .limit(sim.lookup(name), CONGESTED_BYTES_PER_SECOND);
