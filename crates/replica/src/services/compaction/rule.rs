@@ -21,7 +21,7 @@ const LOOKS_PER_PERIOD: u32 = 10;
 const RETENTION_MIN: Duration = Duration::from_secs(1);
 const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
-/// See the module.
+/// The retention setting and the sampled revisions.
 #[derive(Debug)]
 pub(super) struct Rule {
     interval: Duration,

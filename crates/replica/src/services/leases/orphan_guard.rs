@@ -15,7 +15,7 @@ use super::timers::{LeaseTimers, Leased};
 /// A report that a connection broke is credited with at most this much of its age.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// Applies connection reports to the lease timers.
 #[derive(Debug)]
 pub(crate) struct OrphanGuard {
     /// What moments are counted from.

@@ -39,7 +39,7 @@ pub(crate) fn resume_within(sessions: u64) -> Duration {
     Duration::from_millis(returning_ms.min(OTHERS_FIRST_MS_MAX) + returning_ms)
 }
 
-/// See the module; cheap to clone.
+/// The leader's handle for worker sessions; cheap to clone.
 #[derive(Clone)]
 pub struct Sessions {
     pub(crate) proposer: Proposer,

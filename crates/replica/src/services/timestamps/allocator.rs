@@ -15,7 +15,7 @@ const LOW_MS: u64 = 2_000;
 /// Somebody who took timestamps up to this long before a leader term, milliseconds, is about to take more.
 const IN_USE_MS: u64 = 10_000;
 
-/// See the module.
+/// Issues timestamps from the reserved ranges.
 #[derive(Debug)]
 pub(crate) struct Allocator {
     time: Time,

@@ -56,7 +56,7 @@ pub enum ClockApart {
     },
 }
 
-/// See the module.
+/// The physical part of the timestamps of one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Time {
     /// Since the Unix epoch.
