@@ -238,8 +238,8 @@ impl Builder {
 
     /// Sets the memory quota for etcd keys and their history. Puts are rejected once it is reached.
     ///
-    /// `None`, the default, is half of the memory available to the process, because a starting replica holds
-    /// both its snapshot and its state in memory.
+    /// `None`, the default, is a third of the memory available to the process beyond 256 MiB, and at least
+    /// 16 MiB. A replica that catches up from a snapshot holds two states in memory.
     pub fn kv_quota_bytes(mut self, bytes: Option<u64>) -> Self {
         self.kv_quota_bytes = bytes;
         self
@@ -407,7 +407,9 @@ impl Builder {
             session_grace: self.session_grace,
             compaction: self.compaction,
             orphan_grace: self.etcd.leases.checked()?.orphan_grace,
-            kv_quota_bytes: self.kv_quota_bytes.unwrap_or_else(|| memory_bytes() / 2),
+            kv_quota_bytes: self
+                .kv_quota_bytes
+                .unwrap_or_else(|| default_quota(memory_bytes())),
             version: self.version.clone(),
         };
         let config = config.checked_for_start()?;
@@ -425,6 +427,14 @@ impl Builder {
         }
         Ok((config, self.data.clone().ok_or(StartError::NoStore)?))
     }
+}
+
+/// Leaves memory for the process and its log, for a second state while a snapshot is installed, and for the
+/// allocator's overhead on both.
+fn default_quota(memory_bytes: u64) -> u64 {
+    const PROCESS_BYTES: u64 = 256 << 20;
+    const QUOTA_BYTES_MIN: u64 = 16 << 20;
+    (memory_bytes.saturating_sub(PROCESS_BYTES) / 3).max(QUOTA_BYTES_MIN)
 }
 
 /// The replica itself in its list.
@@ -445,6 +455,13 @@ mod tests {
             client_address: format!("{name}:{port}"),
             peer_address: format!("{name}:{}", port + 1),
             liveness_address: format!("{name}:{}", port + 2),
+        }
+    }
+
+    #[test]
+    fn the_default_quota_is_as_documented() {
+        for (memory_mib, quota_mib) in [(128, 16), (512, 85), (2_048, 597)] {
+            assert_eq!(default_quota(memory_mib << 20) >> 20, quota_mib);
         }
     }
 

@@ -127,9 +127,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # No limit for the processor: a throttled leader looks like a dead one. The whole state is in memory; give the limit
-          # twice of what a replica uses at most, for a snapshot that is being read or built. Etcd's keys may take half of the limit
-          # (QUORATE_QUOTA_BACKEND_BYTES says otherwise).
+          # No CPU limit: a throttled leader looks like a dead one. The whole state is in memory, and twice while a replica catches
+          # up from a snapshot. So etcd keys may take a third of the limit beyond 256 MiB, unless QUORATE_QUOTA_BACKEND_BYTES is set.
           resources:
             requests:
               cpu: 500m

@@ -161,7 +161,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         value: "SIZE",
         default: Some("0"),
         help: "Memory limit for etcd keys and their history, such as `8GiB`; puts beyond it are rejected. 0 \
-               means half of the memory available to the process",
+               means a third of the memory available to the process beyond 256 MiB",
     },
     Setting {
         flag: "max-txn-ops",
