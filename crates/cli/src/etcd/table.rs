@@ -116,6 +116,8 @@ pub(super) static GENERAL: &[Row] = &[
         Ignored("the log goes to standard error")),
     row("warning-apply-duration warning-unary-request-duration", Ignored("slow requests are not logged")),
     row("metrics", Ignored("all metrics are always exported")),
+    // Not refused, because the sample files of etcd 3.4 and 3.5 turn it on.
+    row("enable-v2?", Ignored("there is no v2 API, so its clients will fail")),
     row("enable-pprof?", Ignored("there is no Go profiler")),
     row("enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
          distributed-tracing-instance-id distributed-tracing-sampling-rate",
@@ -130,7 +132,6 @@ pub(super) static GENERAL: &[Row] = &[
     row("discovery discovery-proxy discovery-srv discovery-srv-name discovery-token discovery-endpoints",
         Refused("there is no discovery; list the members in --initial-cluster", &[])),
     row("proxy", Refused("there is no proxy mode; connect clients to the members", &["off"])),
-    row("enable-v2?", Refused("there is no v2 API", OFF)),
     row("enable-v2v3", Refused("there is no v2 API", &[])),
     row("force-new-cluster?", Refused("run `quorate recover` on the data directory instead", OFF)),
 ];
