@@ -9,9 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
+use quorate_api::etcdserverpb::alarm_request::AlarmAction;
+use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
-use quorate_api::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest};
+use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_api::etcdserverpb::{
+    AlarmRequest, AlarmType, LeaseGrantRequest, MemberAddRequest, PutRequest, RangeRequest,
+};
 use quorate_client::{Client, v1};
 use quorate_local::Plan;
 use tonic::transport::{Channel, Endpoint};
@@ -95,6 +100,23 @@ async fn fill(cluster: &Running, client: &Client) {
         };
         keys.put(put).await.unwrap();
     }
+    let unstarted = MemberAddRequest {
+        peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
+        is_learner: true,
+    };
+    ClusterClient::new(channel(cluster))
+        .member_add(unstarted)
+        .await
+        .unwrap();
+    let alarm = AlarmRequest {
+        action: AlarmAction::Activate.into(),
+        member_id: 1,
+        alarm: AlarmType::Nospace.into(),
+    };
+    MaintenanceClient::new(channel(cluster))
+        .alarm(alarm)
+        .await
+        .unwrap();
 }
 
 async fn record(name: &str) {

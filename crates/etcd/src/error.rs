@@ -267,7 +267,11 @@ pub(crate) fn second_hand(status: Status) -> Status {
         | Code::OutOfRange
         | Code::FailedPrecondition
         | Code::PermissionDenied
-        | Code::Unauthenticated => Status::unknown(status.message()),
+        | Code::Unauthenticated
+        | Code::DataLoss => Status::unknown(status.message()),
+        Code::ResourceExhausted if status.message() == no_space().message() => {
+            Status::unknown(status.message())
+        }
         _ => status,
     }
 }

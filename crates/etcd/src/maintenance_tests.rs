@@ -278,35 +278,13 @@ async fn only_the_leader_moves_the_lead_and_only_to_voters() {
 }
 
 #[tokio::test]
-async fn there_is_nothing_to_defragment_to_silence_or_to_go_back_to() {
+async fn defragment_does_nothing_and_downgrade_is_rejected() {
     let (_, service) = services();
     let done = service.defragment(Request::new(DefragmentRequest {})).await;
     assert_eq!(
         done.expect("done").into_inner(),
         DefragmentResponse { header: None }
     );
-
-    let alarm = async |action| {
-        let request = AlarmRequest {
-            action,
-            member_id: 0,
-            alarm: 1,
-        };
-        service.alarm(Request::new(request)).await
-    };
-    let (get, activate, deactivate) = (0, 1, 2);
-    for action in [get, deactivate] {
-        let want = AlarmResponse {
-            header: header(1),
-            alarms: Vec::new(),
-        };
-        assert_eq!(alarm(action).await.expect("none").into_inner(), want);
-    }
-    let raised = error(
-        Code::Unimplemented,
-        "etcdserver: alarms are not raised by clients",
-    );
-    assert_eq!(told(alarm(activate).await), raised);
 
     let downgrade = async |action, version: &str| {
         let request = DowngradeRequest {
@@ -332,7 +310,7 @@ async fn there_is_nothing_to_defragment_to_silence_or_to_go_back_to() {
         term: Term(3),
         leader: None,
     });
-    let cut_off = told(alarm(get).await);
+    let cut_off = told(alarm_call(&service, AlarmAction::Get, 0).await);
     assert_eq!(cut_off, error(Code::Unavailable, "etcdserver: no leader"));
 }
 

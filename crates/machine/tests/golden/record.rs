@@ -8,8 +8,8 @@ use bytes::Bytes;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use quorate_machine::{
-    Command, CreateCollection, DataType, DefaultValue, FEATURE_LEVEL_MAX, Field, KvAlarm, KvAlarmKind, KvOp,
-    KvPut, KvRange, KvTxn, Machine, NewMember, RequestId, Schema,
+    Command, CreateCollection, DataType, DefaultValue, FEATURE_LEVEL_MAX, Field, KvAlarm, KvAlarmKind,
+    KvAuthChange, KvOp, KvPassword, KvPut, KvRange, KvSecret, KvTxn, Machine, NewMember, RequestId, Schema,
 };
 use quorate_types::{ClientId, Index, NodeId};
 
@@ -109,7 +109,7 @@ fn results_around_the_bound() -> Vec<Step> {
     commands.map(step).into()
 }
 
-/// Writes under each alarm, and a pending member's life.
+/// Writes under each alarm, a pending member's life, a bcrypt hash and a first token secret.
 fn operations() -> Vec<Step> {
     let alarm = |kind, active| Command::SetKvAlarm {
         alarm: KvAlarm { kind, member: 1 },
@@ -141,6 +141,14 @@ fn operations() -> Vec<Step> {
             peer_address: "d:3".into(),
         },
         Command::RemovePendingMember { node: NodeId(7) },
+        Command::KvAuth(KvAuthChange::AddUser {
+            name: "imported".into(),
+            no_password: false,
+            password: Some(KvPassword::bcrypt(format!("$2a$10${}", "a".repeat(53)).as_bytes()).unwrap()),
+        }),
+        Command::KvAuth(KvAuthChange::InitSecret {
+            secret: KvSecret(vec![9; 32].into()),
+        }),
     ];
     let step = |(command, sequence)| Step {
         stamp_ms: 1,

@@ -179,8 +179,11 @@ async fn a_token_outlives_the_replica_that_gave_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joining_replica_serves_nothing_without_a_login() {
     let mut cluster = Cluster::start(3).await;
+    cluster.settled().await;
+    let number = cluster.list_one_more().await;
+    crate::joining::add(&cluster, "", number, true).await;
     enabled(&cluster, 3).await;
-    let number = cluster.join().await;
+    cluster.start_joining(number).await;
     let channel = cluster.channel(number);
     let read = RangeRequest {
         key: "k".into(),

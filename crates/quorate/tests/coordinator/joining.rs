@@ -8,7 +8,7 @@ use quorate_api::v1;
 use crate::cluster::{Cluster, soon, until};
 use crate::login::{PASSWORD, assert_denied, client_as, enable_auth, log_in, with_token};
 
-async fn add(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {
+pub(crate) async fn add(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {
     let request = MemberAddRequest {
         peer_ur_ls: vec![format!("http://{}", cluster.listed[number].peer_address)],
         is_learner,
@@ -43,7 +43,11 @@ async fn assert_rejected(cluster: &Cluster, number: usize) {
 }
 
 async fn joined(cluster: &Cluster, number: usize) -> u64 {
-    soon(cluster.at(number).ready()).await.unwrap();
+    let replica = cluster.at(number).replica();
+    until("it has caught up", || async {
+        (!replica.is_behind()).then_some(())
+    })
+    .await;
     cluster.node(number)
 }
 
