@@ -7,6 +7,9 @@ use prost::bytes::Buf;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor};
 use tonic::Status;
 
+/// Objects and commas in one request. Parsing takes some 700 bytes for an object of three, and comes before authentication.
+const JSON_ITEMS_MAX: usize = 65_536;
+
 /// The requests in one body: JSON objects, one after the other.
 pub(super) struct Requests {
     body: BodyDataStream,
@@ -42,6 +45,11 @@ impl Requests {
                     self.json_bytes_max
                 )));
             }
+            if scanner.items > JSON_ITEMS_MAX {
+                return Err(Status::resource_exhausted(format!(
+                    "the request has more than {JSON_ITEMS_MAX} JSON objects and values; send smaller requests"
+                )));
+            }
             if end.is_some() {
                 break;
             }
@@ -73,6 +81,7 @@ impl Requests {
 #[derive(Default)]
 struct Scanner {
     depth: usize,
+    items: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
@@ -85,7 +94,8 @@ impl Scanner {
                 b'\\' => self.is_escaped = self.is_in_string,
                 b'"' => self.is_in_string = !self.is_in_string,
                 _ if self.is_in_string => {}
-                b'{' => self.depth += 1,
+                b'{' => (self.depth, self.items) = (self.depth + 1, self.items + 1),
+                b',' => self.items += 1,
                 b'}' if self.depth <= 1 => return Some(at + 1),
                 b'}' => self.depth -= 1,
                 _ => {}
@@ -126,6 +136,18 @@ mod tests {
             names.push(AuthUserGetRequest::decode(&frame[5..]).unwrap().name);
         }
         Ok(names)
+    }
+
+    #[tokio::test]
+    async fn a_request_of_too_many_small_objects_is_not_parsed() {
+        for (objects, want) in [(1_000, Ok(())), (JSON_ITEMS_MAX, Err(Code::ResourceExhausted))] {
+            let json = format!(r#"{{"compare":[{}]}}"#, vec!["{}"; objects].join(","));
+            let descriptor = descriptors::pool().get_message_by_name("etcdserverpb.TxnRequest");
+            let request = Requests::new(Body::from(json), descriptor.unwrap(), 4 << 20)
+                .only()
+                .await;
+            assert_eq!(request.map(drop).map_err(|status| status.code()), want);
+        }
     }
 
     #[tokio::test]
