@@ -10,7 +10,7 @@ use super::{Applicant, JoinError, MemberChange};
 
 /// Checks that an applicant may join, and returns the node id that is reserved for it, if any.
 ///
-/// With authentication on, a replica that lost its data directory needs no approval as long as its name and address are the
+/// With authentication on, a replica that lost its data directory needs no approval as long as its name and addresses are the
 /// same: the leader then sends data only to where it was sending it anyway.
 pub(crate) fn authorize(
     view: &View,
@@ -22,7 +22,12 @@ pub(crate) fn authorize(
     let reserved = pending
         .iter()
         .find(|pending| pending.new.matches(&joiner) && started(view, pending).is_none());
-    let is_same = |member: &Member| member.name == joiner.name && member.peer_address == joiner.peer_address;
+    let is_same = |member: &Member| {
+        member.name == joiner.name
+            && member.peer_address == joiner.peer_address
+            && member.client_address == joiner.client_address
+            && member.liveness_address == joiner.liveness_address
+    };
     if auth_is_on && reserved.is_none() && !view.members.values().any(is_same) {
         return Err(JoinError::NotAdded {
             name: joiner.name,
@@ -152,6 +157,13 @@ mod tests {
                 "{name} at {address}, without authentication"
             );
         }
+    }
+
+    #[test]
+    fn a_rejoining_replica_cannot_publish_another_address() {
+        let mut moved = member(0, "a", "a:1");
+        moved.client_address = "x:2".to_owned();
+        assert!(authorize(&view(), &[], &Applicant::new(moved), true).is_err());
     }
 
     #[test]
