@@ -14,6 +14,8 @@ use quorate_types::BootId;
 pub(crate) struct Evidence {
     link: Link,
     dead: Option<BootId>,
+    /// The last dial was neither refused nor greeted.
+    is_unanswered: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub(crate) enum Sign {
     Broke,
     /// This address refused a connection.
     Refused(SocketAddr),
+    /// A dial or its greeting timed out, or the host is unreachable.
+    Unanswered,
 }
 
 /// What changed by a sign.
@@ -50,7 +54,9 @@ pub(crate) enum Change {
 impl Evidence {
     /// Takes in a sign.
     pub(crate) fn observe(&mut self, sign: Sign) -> Option<Change> {
+        self.is_unanswered = sign == Sign::Unanswered;
         match sign {
+            Sign::Unanswered => None,
             Sign::Hello(boot, address) => self.greeted(boot, address),
             Sign::Broke => {
                 if let Link::Up(boot, address) = self.link {
@@ -90,6 +96,15 @@ impl Evidence {
         self.dead == Some(boot)
     }
 
+    /// Whether the peer does not respond, without evidence of a crash. It need not have responded since this replica started.
+    pub(crate) fn is_silent(&self) -> bool {
+        match self.link {
+            Link::Broken(..) => true,
+            Link::None => self.is_unanswered && self.dead.is_none(),
+            Link::Up(..) => false,
+        }
+    }
+
     /// The run that the link is up to.
     pub(crate) fn linked(&self) -> Option<BootId> {
         match self.link {
@@ -122,6 +137,26 @@ mod tests {
 
     fn elsewhere() -> SocketAddr {
         SocketAddr::from(([10, 0, 0, 9], 2382))
+    }
+
+    #[test]
+    fn a_peer_is_silent_while_it_neither_responds_nor_refuses() {
+        let (up, refused, unanswered) = (Hello(A, here()), Refused(here()), Sign::Unanswered);
+        let cases: &[(&[Sign], bool)] = &[
+            (&[], false),
+            (&[unanswered], true),
+            (&[unanswered, refused], false),
+            (&[unanswered, up], false),
+            (&[up, Broke], true),
+            (&[up, Broke, refused, unanswered], false),
+        ];
+        for (signs, want) in cases {
+            let mut evidence = Evidence::default();
+            for sign in *signs {
+                evidence.observe(*sign);
+            }
+            assert_eq!(evidence.is_silent(), *want, "{signs:?}");
+        }
     }
 
     #[test]

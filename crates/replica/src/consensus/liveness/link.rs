@@ -133,11 +133,18 @@ impl Link {
                 self.tell(Sign::Refused(address));
                 return false;
             }
-            Ok(Err(_)) | Err(_) => return false,
+            Ok(Err(_)) | Err(_) => {
+                self.tell(Sign::Unanswered);
+                return false;
+            }
         };
         let theirs = match timeout(patience, self.greet(&mut stream)).await {
             Ok(Ok(theirs)) => theirs,
-            Ok(Err(_)) | Err(_) => return false,
+            Ok(Err(_)) => return false,
+            Err(_) => {
+                self.tell(Sign::Unanswered);
+                return false;
+            }
         };
         if theirs.cluster != self.me.cluster || theirs.node != self.peer.node {
             let stranger = Some((theirs.cluster, theirs.node));

@@ -138,9 +138,13 @@ impl PeerTable {
         dead && !state.open.contains_key(&boot)
     }
 
-    /// Whether the link to `peer` broke without evidence of a crash: it is frozen or unreachable, or its host is down.
+    /// Whether `peer` does not respond, without evidence of a crash: it is frozen or unreachable, or its host is down.
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
-        self.dial_first(peer).is_some()
+        let state = self.state();
+        state
+            .peers
+            .get(&peer)
+            .is_some_and(|peer| peer.evidence.is_silent())
     }
 
     /// What is known of `peer`.
