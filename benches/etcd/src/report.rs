@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use crate::bulk;
 use crate::figures::Figures;
 use crate::kill::Kills;
-use crate::load::VALUE_BYTES;
 use crate::plan::{Cell, ORDINARY, Which};
 use crate::system::MEMBERS;
 
@@ -32,6 +31,7 @@ pub(crate) struct Row {
 #[derive(Debug, Default)]
 pub(crate) struct Setting {
     pub(crate) seconds: f64,
+    pub(crate) value_bytes: usize,
     pub(crate) cores: usize,
     pub(crate) load_before: Option<f64>,
     pub(crate) load_after: Option<f64>,
@@ -227,7 +227,8 @@ impl Setting {
             .iter()
             .map(|(which, percent)| format!(", {} idle {percent:.1} % of a core", which.name()));
         format!(
-            "{MEMBERS} members, {VALUE_BYTES} B values, stretches of {} s; {} cores, load {} before and {} after{}; data on {}; commit {}",
+            "{MEMBERS} members, {} B values, stretches of {} s; {} cores, load {} before and {} after{}; data on {}; commit {}",
+            self.value_bytes,
             self.seconds,
             self.cores,
             known(self.load_before),
@@ -284,6 +285,7 @@ mod tests {
         Report {
             setting: Setting {
                 seconds: 5.0,
+                value_bytes: 256,
                 cores: 2,
                 load_before: Some(0.5),
                 file_system: Some("ext4".to_owned()),

@@ -13,7 +13,7 @@ use crate::bulk;
 use crate::cpu;
 use crate::figures::{Figures, Stretch};
 use crate::kill;
-use crate::load::Ground;
+use crate::load::{Ground, VALUE_BYTES};
 use crate::options::Options;
 use crate::plan::{Cell, Op, Which, turns};
 use crate::report::{Report, Row, Setting};
@@ -139,6 +139,11 @@ async fn idle(system: &System) -> f64 {
 fn setting(options: &Options, directory: &Path) -> Setting {
     Setting {
         seconds: options.seconds,
+        value_bytes: if options.bulk.is_empty() {
+            VALUE_BYTES
+        } else {
+            bulk::VALUE_BYTES
+        },
         cores: cores(),
         load_before: load(),
         load_after: None,

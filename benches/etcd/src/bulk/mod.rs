@@ -29,7 +29,8 @@ use writer::Writer;
 
 const PREFIX: Bytes = Bytes::from_static(b"bulk/");
 const PREFIX_END: Bytes = Bytes::from_static(b"bulk0");
-const VALUE: Bytes = Bytes::from_static(&[b'v'; 100]);
+pub(crate) const VALUE_BYTES: usize = 100;
+const VALUE: Bytes = Bytes::from_static(&[b'v'; VALUE_BYTES]);
 /// etcd's default limit.
 const PUTS_PER_TXN: usize = 128;
 const FILLERS: usize = 16;
