@@ -74,7 +74,7 @@ class Server:
 
     def wait_until_serving(self, process):
         deadline = time.monotonic() + TIMEOUT_S
-        while self.attempt("get", "none").returncode != 0:
+        while self.attempt("get", "none", "--dial-timeout=2s", "--command-timeout=2s").returncode != 0:
             assert process.poll() is None and time.monotonic() < deadline, "the server did not start"
             time.sleep(0.2)
 
@@ -146,7 +146,7 @@ def quorate(snapshot, work, names, *flags, user=None):
     assert len({(result["cluster_id"], result["state_digest"]) for result in results}) == 1, results
     with contextlib.ExitStack() as stack:
         log = stack.enter_context(open(work / "quorate.log", "a"))
-        serve = [QUORATE, "serve", f"--replicas={replicas}"]
+        serve = [QUORATE, "serve", "--http=off", "--bind=127.0.0.1", f"--replicas={replicas}"]
         processes = [stack.enter_context(running([*serve, f"--name={name}", f"--data-dir={work / name}"], stderr=log)) for name in names]
         servers = [Server(ports[name][0], user) for name in names]
         for server, process in zip(servers, processes, strict=True):

@@ -231,8 +231,8 @@ mod tests {
 
     #[test]
     fn a_hashed_password_is_a_bcrypt_hash_of_bounded_cost() {
-        // A test vector of OpenBSD's bcrypt, for the password "U*U".
-        let hash = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyoeW";
+        // What libc's crypt gives for the password "U*U".
+        let hash = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
         let parse = |text: &str| parse_hashed(&base64::engine::general_purpose::STANDARD.encode(text));
         let parsed = parse(hash).expect("a hash");
         assert!(verify("U*U", &parsed) && !verify("U*U*", &parsed));

@@ -378,7 +378,7 @@ async fn what_changes_under_way_is_judged_again() {
 }
 
 /// A test vector of bcrypt, the hash of `U*U`, in base64.
-const HASHED: &str = "JDJhJDA1JENDQ0NDQ0NDQ0NDQ0NDQ0NDQ0NDQy5FNVlQTzlrbXl1Ukd5aDBYb3VRWWI0WU1KS3Z5b2VX";
+const HASHED: &str = "JDJhJDA1JENDQ0NDQ0NDQ0NDQ0NDQ0NDQ0NDQy5FNVlQTzlrbXl1Ukd5aDBYb3VRWWI0WU1KS3Z5T2VX";
 
 fn add_hashed(name: &str, hashed_password: &str) -> AuthUserAddRequest {
     AuthUserAddRequest {
