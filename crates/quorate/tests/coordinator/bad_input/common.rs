@@ -77,5 +77,10 @@ fn group(there: &There) -> Vec<Row> {
             => NotFound, "MEMBER_NOT_FOUND", "no member has the node id 999999";
         "the last voter" ChangeMembersRequest { remove: vec![node] }
             => FailedPrecondition, "QUORUM_AT_RISK", "the last voter cannot be removed";
+
+        "no name" AddPendingMemberRequest {}
+            => InvalidArgument, "name", "is invalid";
+        "no port" AddPendingMemberRequest { name: "d".to_owned(), peer_address: "d".to_owned() }
+            => InvalidArgument, "peer_address", "is invalid";
     }
 }

@@ -50,9 +50,10 @@ use crate::hostile::still_answers;
 use there::There;
 
 /// Their requests have nothing in them, or a yes or no.
-const NOTHING_TO_GET_WRONG: [&str; 5] = [
+const NOTHING_TO_GET_WRONG: [&str; 6] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
+    "/quorate.v1.PendingMembers/List",
     "/quorate.v1.Query/CheckBalanceStatus",
     "/quorate.v1.Query/ListResourceGroups",
     "/quorate.v1.Snapshots/Save",
