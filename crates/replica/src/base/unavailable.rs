@@ -1,7 +1,7 @@
 //! Why a request got no result, and whether its command may have been executed.
 
 use quorate_types::Term;
-use quorate_types::limits::PROPOSAL_BYTES_MAX;
+use quorate_types::limits::COMMAND_BYTES_MAX;
 
 use super::leadership::{Leader, Leadership};
 
@@ -31,7 +31,9 @@ pub enum Unavailable {
         what: &'static str,
     },
     /// The command is too large for any replica. Nothing was executed.
-    #[error("the command has {bytes} bytes; at most {PROPOSAL_BYTES_MAX} are allowed")]
+    #[error(
+        "the command has {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed, or max_request_bytes for an etcd request"
+    )]
     TooLarge {
         /// Its encoded size.
         bytes: usize,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_host::{BoxFuture, entropy};
 use quorate_machine::{Command, Image, Outcome, Refusal, RequestId};
 use quorate_store::Store;
+use quorate_types::limits::COMMAND_BYTES_MAX;
 use quorate_types::{BootId, ClusterId, Index, LogTime, Member, NodeId, Revision, Term, Timestamp};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
@@ -162,7 +163,13 @@ impl Replica {
         request: Option<RequestId>,
         deadline: Instant,
     ) -> Result<Decided, Unavailable> {
-        self.group()?.proposer.propose(command, request, deadline).await
+        let proposer = &self.group()?.proposer;
+        let entry = command.encode(proposer.now_ms(), request);
+        // The log takes more, but only for etcd requests under a raised `max_request_bytes`.
+        if entry.len() > COMMAND_BYTES_MAX {
+            return Err(Unavailable::TooLarge { bytes: entry.len() });
+        }
+        proposer.propose_entry(entry, deadline).await
     }
 
     /// Linearizable read on the leader: returns a state that includes every write acknowledged before this
