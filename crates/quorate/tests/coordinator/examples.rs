@@ -107,6 +107,10 @@ async fn one_per_process_survives_the_death_of_its_leader() {
     let directory = tempfile::tempdir().unwrap();
     let start = |number| Running::start("one_per_process", &[number], directory.path());
     let mut programs = vec![start("0"), start("1"), start("2")];
+    // A replica votes before its program has finished starting and handles SIGINT.
+    for program in &mut programs {
+        program.until("is the leader of term").await;
+    }
     let (line, _, _) = {
         let working = programs
             .iter_mut()
