@@ -39,9 +39,6 @@ fn builder(threads: &str) -> Builder {
         .worker_threads(cores.clamp(THREADS_MIN, THREADS_MAX))
         .thread_name(threads)
         .enable_all();
-    // A connection's messages of one moment are written together then, and not each as soon as it is there.
-    #[cfg(tokio_unstable)]
-    builder.disable_lifo_slot();
     builder
 }
 
