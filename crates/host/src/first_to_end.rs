@@ -32,12 +32,6 @@ pub(crate) struct TcpFirstToEnd;
 /// A listener whose connections are such, too.
 struct Raised(TcpListener);
 
-/// The number of file with which these connections begin, as long as the limit of open files stays as it is.
-#[must_use]
-pub fn first_to_end() -> u32 {
-    first(LISTENERS + CONNECTIONS)
-}
-
 /// The first of the last `places` numbers.
 fn first(places: u32) -> u32 {
     let limit = getrlimit(Resource::Nofile).current;

@@ -22,7 +22,6 @@ pub use certificate::CertificateName;
 pub use clock::{Clock, SystemClock};
 pub use connection::{Connection, Ended, ServedConnection};
 pub use files::open_files_max;
-pub use first_to_end::first_to_end;
 pub use grpc::{channel_endpoint, connect, connect_lazy, connect_lazy_noting, incoming};
 pub use memory::memory_bytes;
 pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream, Tcp};

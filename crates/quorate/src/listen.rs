@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::{Port, StartError};
 use crate::tls::Tls;
 
-/// The helper process of a killed `quorate serve` holds its ports briefly, and a restart may come sooner.
+/// A killed replica holds its ports until the kernel has freed its memory, and a restart may come sooner.
 const PREDECESSOR_ENDS_WITHIN: Duration = Duration::from_secs(1);
 const TRY_EVERY: Duration = Duration::from_millis(10);
 /// A slow DNS server must not delay the start.

@@ -6,7 +6,6 @@
 mod arguments;
 mod compaction;
 mod file;
-mod heir;
 mod log;
 mod notify;
 mod process;
@@ -30,7 +29,6 @@ use quorate::Builder;
 use crate::exit::Failure;
 use crate::input::environment::Environment;
 use crate::input::flags::SEEDS_VARIABLES;
-use heir::Heir;
 
 /// Checks the text of a configuration file, without flags or environment.
 pub(crate) fn check_text(text: &str) -> Result<(), String> {
@@ -77,10 +75,6 @@ pub(crate) fn start_logging(settings: &Settings) -> Result<(), Failure> {
 /// Prepares the process, and runs the replica until a signal or a fault.
 pub(crate) fn run_replica(builder: Builder, stop_with_parent: Option<u32>) -> Result<(), Failure> {
     process::raise_open_files_limit();
-    let heir = Heir::appoint();
-    if let Err(error) = &heir {
-        tracing::warn!(%error, "cannot start the helper process; after a crash, peers may take longer to detect it");
-    }
     if let Some(parent) = stop_with_parent {
         process::stop_with_parent(parent)?;
     }

@@ -38,7 +38,7 @@ pub(super) struct Directory {
 #[derive(Debug)]
 pub(super) struct Lock(File);
 
-/// A process that was killed keeps its lock for a moment after its end when another one shares its files (the heir of `quorate serve`).
+/// A killed replica holds its lock until the kernel has freed its memory, and a restart may come sooner.
 const PREDECESSOR_LETS_GO_WITHIN: Duration = Duration::from_secs(1);
 const TRY_EVERY: Duration = Duration::from_millis(10);
 
@@ -204,7 +204,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut ended = std::process::Command::new("true").spawn().unwrap();
         ended.wait().unwrap();
-        // As an heir has it for a moment.
+        // As a killed replica holds it for a moment.
         let held = File::create(dir.path().join("LOCK")).unwrap();
         flock(&held, FlockOperation::NonBlockingLockExclusive).unwrap();
         held.write_all_at(ended.id().to_string().as_bytes(), 0).unwrap();

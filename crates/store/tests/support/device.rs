@@ -93,7 +93,7 @@ impl Device {
 
     pub fn unmount(&mut self) -> Result<(), String> {
         self.mounted = false;
-        // A killed replica's heir closes its files, those that were opened beside a crowd of clients only after an election's time.
+        // A killed replica keeps its files open until the kernel has freed its memory.
         let unmounted = || match command("umount", &[], &[&self.path()]) {
             Err(error) if error.contains("target is busy") => None,
             outcome => Some(outcome),
