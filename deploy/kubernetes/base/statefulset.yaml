@@ -119,7 +119,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Part of the group, caught up, and it knows the leader.
+          # A voter that has caught up and can reach a working leader.
           readinessProbe:
             httpGet:
               path: /readyz
