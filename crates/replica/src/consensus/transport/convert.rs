@@ -9,6 +9,7 @@ use tonic::Status;
 use super::wire;
 use crate::consensus::raft::membership;
 use crate::consensus::raft::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
+use crate::consensus::raft::workarounds::later_commit;
 
 /// A field that Raft cannot do without.
 pub(crate) fn required<T>(field: Option<T>, name: &'static str) -> Result<T, Status> {
@@ -100,10 +101,11 @@ pub(crate) fn to_append(request: AppendEntriesRequest<TypeConfig>) -> wire::Appe
 }
 
 pub(crate) fn from_append(request: wire::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+    let vote = from_vote(request.vote)?;
     Ok(AppendEntriesRequest {
-        vote: from_vote(request.vote)?,
+        vote,
         prev_log_id: from_log_id(request.prev),
-        leader_commit: from_log_id(request.leader_commit),
+        leader_commit: later_commit::trusted(&vote, from_log_id(request.leader_commit)),
         entries: request
             .entries
             .into_iter()

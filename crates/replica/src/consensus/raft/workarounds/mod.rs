@@ -3,6 +3,7 @@
 //! | Problem | Workaround |
 //! |---|---|
 //! | An append response also counts for later requests | [`append_responses`] |
+//! | An append can carry a later leader's commit position | [`later_commit`] |
 //! | A new leader bisects each follower's log | [`voter_log`] |
 //! | The log is cut by entries only, not by bytes | [`log_size`] |
 //! | An append is not reported | [`submit`] |
@@ -18,6 +19,7 @@
 //! | `initialize` makes every founder campaign | `replica::formation::first_entry` |
 
 pub(crate) mod append_responses;
+pub(crate) mod later_commit;
 pub(crate) mod log_size;
 pub(crate) mod submit;
 pub(crate) mod voter_log;
