@@ -209,6 +209,9 @@ impl Network for Tcp {
 
 /// HTTP/1 has no pings, so only TCP keepalive ends the idle watch of a client whose host is gone.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(120);
+/// A client that stops reading would otherwise hold a large response, and its share of the memory budget, for ever.
+#[cfg(target_os = "linux")]
+const UNREAD_MAX: Duration = Duration::from_secs(60);
 
 impl Listen for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
@@ -216,6 +219,8 @@ impl Listen for TcpListener {
             let (stream, remote) = TcpListener::accept(self).await?;
             stream.set_nodelay(true)?;
             SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
+            #[cfg(target_os = "linux")]
+            SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_MAX))?;
             Ok(Stream::new(stream).coming_from(remote))
         })
     }
