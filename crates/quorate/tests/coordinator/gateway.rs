@@ -164,6 +164,8 @@ async fn a_closed_keepalive_connection_does_not_orphan_its_lease() {
     assert_eq!(kept["result"]["TTL"], "600");
     let mut stream = Stream::open(address, "lease/keepalive", r#"{"ID":2}"#).await;
     assert_eq!(stream.next().await["result"]["TTL"], "600");
+    // The policy binds a lease only to a stream that has been open for a second.
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
     drop(stream);
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     let leases = post(address, "lease/leases", json!({})).await;

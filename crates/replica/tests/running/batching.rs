@@ -40,6 +40,7 @@ fn a_write_waits_only_for_the_batches_before_it() {
         // The first write at each replica registers it as a client.
         time_for(3).await;
         let alone = time_for(1).await;
+        assert!(alone <= 2 * WRITES * SYNC, "one writer: {alone:?}");
         for writers in [4, 16, 64] {
             let together = time_for(writers).await;
             assert!(
