@@ -16,7 +16,7 @@ from typing import Any
 BENCHES = Path(__file__).resolve().parent
 CHART = BENCHES.parent / "docs" / "benchmarks.svg"
 
-CLIENTS = 64
+CLIENTS = 256
 
 WIDTH = 760
 MARGIN = 20
@@ -89,6 +89,13 @@ def failover() -> Panel:
     )
 
 
+def silent() -> Panel:
+    """The median write gap after the leader is frozen."""
+    systems = (("quorate", "Quorate"), ("etcd", "etcd, default timeouts"))
+    bars = [Bar(name, system, latest("silent.json", system=system, fault="freeze")["p50_ms"]) for system, name in systems]
+    return Panel("Write outage when the leader freezes (lower is better)", " ms", bars)
+
+
 def milvus() -> Panel:
     """The median insert gap after SIGKILL of Milvus' root coordinator, both from the run that included etcd."""
     etcd = latest("milvus.json", kind="summary", store="etcd", fault="kill")
@@ -154,7 +161,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing; fail if the chart is out of date")
     check = parser.parse_args().check
-    chart = draw([failover(), milvus(), throughput()])
+    chart = draw([failover(), silent(), milvus(), throughput()])
     if not check:
         CHART.write_text(chart)
     elif not CHART.exists() or CHART.read_text() != chart:
