@@ -317,6 +317,8 @@ fn http1_builder() -> http1::Builder {
         .timer(TokioTimer::new())
         .header_read_timeout(CLIENT_HTTP1_IDLE_MAX)
         .max_buf_size(HTTP_HEAD_BYTES_MAX)
+        // Otherwise hyper copies a body and drops it, which returns a gateway response's share of the budget while it is unsent.
+        .writev(true)
         // As etcd writes them, for clients that compare `Transfer-Encoding` literally.
         .title_case_headers(true)
         .auto_date_header(false);
@@ -383,5 +385,26 @@ mod tests {
         ] {
             assert_eq!(ping_every(tasks).as_millis(), want_ms, "{tasks} tasks");
         }
+    }
+
+    #[tokio::test]
+    async fn an_http1_body_is_held_until_it_is_sent() {
+        use axum::body::{Body, Bytes};
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+        let body: Arc<[u8]> = vec![0; 1 << 20].into();
+        let unsent = Arc::downgrade(&body);
+        let body = std::sync::Mutex::new(Some(Bytes::from_owner(body)));
+        let respond = hyper::service::service_fn(move |_| {
+            let body = Body::from(body.lock().unwrap().take().unwrap());
+            async { Ok::<_, std::convert::Infallible>(hyper::Response::new(body)) }
+        });
+        let (mut client, server) = tokio::io::duplex(4_096);
+        let io = TokioIo::new(quorate_host::Stream::new(server));
+        tokio::spawn(http1_builder().serve_connection(io, respond));
+
+        client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+        client.read_exact(&mut vec![0; 1 << 16]).await.unwrap();
+        assert_eq!(unsent.strong_count(), 1);
     }
 }
