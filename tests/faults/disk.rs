@@ -23,7 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
 
 /// These need file systems that can stand still.
 pub(crate) const ON_DEVICES: &[Test] = &[(
-    "a_leader_that_is_killed_while_its_disk_hangs_is_missed_at_once",
+    "a_leader_that_is_killed_while_its_disk_hangs_is_replaced_before_the_timeout",
     killed_while_its_disk_hangs,
 )];
 
@@ -81,7 +81,7 @@ fn full_disk_of_the_leader() {
 
 fn killed_while_its_disk_hangs() {
     let devices = [(); 3].map(|()| Device::new(64).unwrap());
-    // Timeouts so long that neither silence nor a log that does not move is noticed before the death.
+    // Timeouts so long that the leader does not notice its stalled log before it is killed.
     let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"))
         .argument("--profile")
         .argument("region");
@@ -105,7 +105,10 @@ fn killed_while_its_disk_hangs() {
         process.strike().unwrap();
         let new = group.replaced(old, &group.others(&[old])).await;
         let change = group.status(new, LONG).await.unwrap().last_leader_change;
-        assert_eq!(change.unwrap().reason(), v1::LeaderChangeReason::Crash);
+        // The blocked thread keeps the sockets open, so only the failure detector can notice.
+        let change = change.unwrap();
+        assert_eq!(change.reason(), v1::LeaderChangeReason::Timeout);
+        assert!(change.phases.iter().any(|phase| phase.name == "witnessed"));
         assert!(waits_for_a_disk(pid), "it has not ended yet");
         load.progress(100, LONG).await.unwrap();
 
