@@ -49,6 +49,8 @@ fn signs(bug: Bug) -> &'static [&'static str] {
             "diverged",
             "lost",
             "for committed, and",
+            // openraft's own check: a follower no longer has entries that it acknowledged.
+            "follower log reversion",
         ],
         // The last is openraft's, in debug builds: it woke up with an older vote than its log's.
         Bug::VoteNotPersisted => &[
